@@ -34,11 +34,11 @@ const (
 // BeginBatch resets the batch's read limit. Call it before applying the first entry of a batch.
 func (m *Machine) BeginBatch() { m.readInBatch = 0 }
 
-// mayReadNow returns how many bytes of pairs the next request may read during apply.
+// mayReadNow returns how many bytes of key-value pairs the next request may read during apply.
 func (m *Machine) mayReadNow() int { return min(readAtOnce, readAtOnceBatch-m.readInBatch) }
 
-// part is the response of one operation of a transaction. The parts of a nested transaction follow
-// it.
+// part is the response to one operation of a transaction. In a list of parts, a nested transaction is
+// followed by the parts for its own operations.
 type part struct {
 	op       opKind
 	revision int64
@@ -47,8 +47,8 @@ type part struct {
 	kvs      [][]byte            // pairs that were read during apply
 	later    *mvcc.DeferredRange // the pairs to read later, or nil
 
-	succeeded bool // for a transaction
-	inner     int  // how many of the next parts are nested in it
+	succeeded bool // only set for a transaction
+	inner     int  // how many of the following parts belong to this transaction
 }
 
 // bytes returns the total size of the pairs that were read during apply.
@@ -126,7 +126,7 @@ func (u *Unread) Reader(ctx context.Context, v Lister, h wire.ResponseHeader) (*
 	return wire.NewTxnReader(h, u.succeeded, &responses), nil
 }
 
-// builder encodes parts.
+// builder encodes the parts of a response.
 type builder struct {
 	ctx  context.Context
 	view Lister // nil if no part is deferred
@@ -186,7 +186,7 @@ func (b *builder) append(d *wire.Draft, parts []part) error {
 	return nil
 }
 
-// pairs returns the pairs of a part. The listing l is nil if they have already been read.
+// pairs returns the key-value pairs of p. The listing l is nil if the pairs have already been read.
 func (b *builder) pairs(p *part) (kvs wire.Pairs, l *mvcc.Listing, err error) {
 	if p.later == nil {
 		return wire.Pairs{KVs: p.kvs}, nil, nil
@@ -202,7 +202,8 @@ func (b *builder) pairs(p *part) (kvs wire.Pairs, l *mvcc.Listing, err error) {
 	return wire.Pairs{Unread: l}, l, nil
 }
 
-// TooLarge returns the error for a response of that size, with the text of etcd's gRPC server.
+// TooLarge returns the error for an oversized response of the given size. The message matches the one from
+// etcd's gRPC server.
 func TooLarge(size int) error {
 	return errs.New(
 		errs.ResourceExhausted,

@@ -24,13 +24,13 @@ type AuthResult struct {
 	Disabled bool       // authentication was disabled: all tokens become invalid
 }
 
-// authRequest is a request to the auth store, decoded.
+// authRequest is a decoded request to the auth store.
 type authRequest[M any] interface {
 	*M
 	proto.Message
 }
 
-// authHandler adapts a handler of auth requests for use as Rules.run.
+// authHandler adapts a handler of auth requests for use as the run field of Rules.
 func authHandler[M any, P authRequest[M]](do func(*apply, P, *AuthResult) error) func(*apply) error {
 	return func(a *apply) error {
 		r, out := P(new(M)), &AuthResult{}
@@ -56,7 +56,7 @@ func (a *apply) disableAuth(_ *pb.AuthDisableRequest, out *AuthResult) error {
 
 func (a *apply) authStatus(*pb.AuthStatusRequest, *AuthResult) error { return nil }
 
-// authenticate logs a user in. The member that proposed the entry has checked the password.
+// authenticate logs a user in. The member that proposed the entry has already checked the password.
 func (a *apply) authenticate(r *pb.InternalAuthenticateRequest, out *AuthResult) error {
 	v := a.Auth.View()
 	out.Login = auth.Login{User: r.Name, Word: r.SimpleToken, Index: uint64(a.res.Index) - 1, Revision: v.Revision()}
@@ -87,7 +87,7 @@ func (a *apply) decodeRoleGet() error {
 	return err
 }
 
-// mayGetUser lets users read their own roles, and root read anyone's.
+// mayGetUser allows users to read their own roles. Root may read the roles of any user.
 func (a *apply) mayGetUser() error {
 	if a.name == a.caller.Name() {
 		return nil

@@ -22,7 +22,7 @@ func requestBytes(t testing.TB, kind wire.Kind, m proto.Message) []byte {
 
 func benchKey(i int) []byte { return fmt.Appendf(nil, "/registry/pods/default/pod-%06d", i) }
 
-// BenchmarkApply applies entries on 10,000 keys, 100 in a batch.
+// BenchmarkApply applies entries to 10,000 keys, in batches of 100.
 func BenchmarkApply(b *testing.B) {
 	const keys = 10_000
 	rnd := rand.New(rand.NewPCG(1, 2))

@@ -13,7 +13,7 @@ import (
 // members of a cluster must reject the same entries.
 const (
 	putOverhead = 256
-	LeaseCost   = 64 // of a LeaseGrant
+	LeaseCost   = 64 // cost of a LeaseGrant
 )
 
 // PutCost returns the cost of a put.
@@ -77,7 +77,7 @@ const (
 	minVisits = 4 << 10
 	// fewValues is how many values a transaction may read without having their sizes checked.
 	fewValues = 16
-	// maxCopies limits the writes that copy index nodes repeatedly; see copies.
+	// maxCopies limits the number of writes that copy index nodes repeatedly; see the copies type.
 	maxCopies = 4 << 10
 )
 
@@ -167,7 +167,7 @@ func ReadsValues(r *wire.TxnRequest) bool {
 const manyValues = 16 << 20
 
 // TxnReads estimates how many bytes of stored values a transaction reads while it is applied, counting
-// both branches. A value that is stored again (ignore_value) counts as at least minBytes.
+// both branches. A value that is stored again (ignore_value) counts as at least minBytes bytes.
 func TxnReads(v *mvcc.View, r *wire.TxnRequest, minBytes int) (bytes int) {
 	for i := range r.Compare {
 		switch c := &r.Compare[i]; {

@@ -112,7 +112,7 @@ func TestDeletedBy(t *testing.T) {
 // has pinned a version of the index.
 func TestWritesBetweenLists(t *testing.T) {
 	const list = `success:{request_range:{key:"k" range_end:"l" limit:1}} `
-	// ops returns n puts with a text after each, in nested transactions of 30 or in none.
+	// ops returns n puts, each followed by the given text, either in nested transactions of 30 or not nested.
 	ops := func(n int, after string, nested bool) string {
 		var b strings.Builder
 		for i := range n {

@@ -78,7 +78,7 @@ func TestUnaskedRangesAreNotCounted(t *testing.T) {
 	}
 }
 
-// TestReadTxnCounts checks that the compares and the ranges of the executed branch use one state.
+// TestReadTxnCounts checks that the compares and the ranges of the executed branch read the same state.
 func TestReadTxnCounts(t *testing.T) {
 	f := newFeed(t)
 	v := f.KV.View()

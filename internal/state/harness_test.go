@@ -17,12 +17,12 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// feed is a Machine with an in-memory log, and a source of entries for it.
+// feed combines a Machine that has an in-memory log with a source of entries to apply.
 type feed struct {
 	*Machine
 	t     testing.TB
 	index uint64
-	who   auth.Identity // proposes the requests
+	who   auth.Identity // the user who proposes the requests
 }
 
 func newFeed(t testing.TB) *feed {
@@ -35,7 +35,7 @@ func newFeed(t testing.TB) *feed {
 	)
 }
 
-// newFeedOn is newFeed with options for the log.
+// newFeedOn is like newFeed, but takes options for the log.
 func newFeedOn(t testing.TB, opts revlog.Options) *feed {
 	t.Helper()
 	log, err := revlog.Create(opts)
@@ -58,7 +58,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// entry applies an entry as the proposer does.
+// entry applies an entry as if this member had proposed it.
 func (f *feed) entry(typ raftpb.EntryType, data []byte) (Result, error) {
 	f.index++
 	e := &raftpb.Entry{Index: proto.Uint64(f.index), Term: proto.Uint64(1), Data: data}

@@ -38,8 +38,8 @@ func (a *apply) put() error {
 func readsPrevious(r *wire.PutRequest) bool { return r.PrevKV || r.IgnoreValue || r.IgnoreLease }
 
 // checkPut performs every check that can reject a put, before anything is changed. It reads keys
-// from in, or from the latest state if in is nil. The read of the previous pair is counted here, even
-// if the put turns out not to need it.
+// from the given stateReader, or from the latest state if the reader is nil. The read of the previous
+// pair is counted here, even if the put turns out not to need that pair.
 func (m *Machine) checkPut(r *wire.PutRequest, in stateReader, done *Operations) error {
 	if r.Lease != 0 {
 		if _, ok := m.Leases.Lookup(r.Lease); !ok {
@@ -63,8 +63,8 @@ func (m *Machine) checkPut(r *wire.PutRequest, in stateReader, done *Operations)
 	return nil
 }
 
-// putTx executes a checked put. It returns the previous pair if the request asks for it and the
-// response is wanted.
+// putTx executes a put that has passed checkPut. It returns the previous pair if the request asks for it
+// and the response is wanted.
 func (m *Machine) putTx(tx *mvcc.Tx, r *wire.PutRequest, want bool, done *Operations) (prevKV []byte, err error) {
 	want = want && r.PrevKV
 	old, existed := tx.Get(r.Key)
@@ -148,7 +148,7 @@ func (m *Machine) deleteTx(
 	return p, err
 }
 
-// readRange applies a range request found in the raft log. Keelson itself never proposes one.
+// readRange applies a range request found in the raft log. Keelson itself never proposes range requests.
 func (a *apply) readRange() error {
 	var r wire.RangeRequest
 	if err := a.unmarshalWire(r.UnmarshalWire); err != nil || !a.want {
@@ -189,7 +189,7 @@ func (a *apply) compact() error {
 	return nil
 }
 
-// stateReader is the state of the key space for a transaction: an open write transaction or a view.
+// stateReader gives a transaction access to the key space, through an open write transaction or a view.
 type stateReader interface {
 	Get(key []byte) (mvcc.Entry, bool)
 	KV(key []byte) (payload []byte, ok bool, err error)
@@ -198,7 +198,7 @@ type stateReader interface {
 	CompactRevision() int64
 }
 
-// ranger reads ranges. A write transaction and a view do that differently.
+// ranger reads ranges. Write transactions and views implement this differently.
 type ranger interface {
 	Range(mvcc.RangeOptions) (mvcc.RangeResult, error)
 	DeferRange(mvcc.RangeOptions) *mvcc.DeferredRange
@@ -208,7 +208,7 @@ type ranger interface {
 // advances to a new revision with its first change.
 type revisioner interface{ Rev() int64 }
 
-// viewReader is a ranger for a view.
+// viewReader adapts a view to the ranger interface.
 type viewReader struct {
 	*mvcc.View
 	ctx context.Context

@@ -10,25 +10,26 @@ import (
 // Rules describes one kind of request: what is checked first, and how it is applied. A field's zero
 // value means no restriction and no guarantee.
 type Rules struct {
-	// For the member that proposes the request:
+	// These fields are used by the member that proposes the request.
 
 	NeedsUser bool // rejected without an authenticated user; not checked again during apply
 	Urgent    bool // still accepted when apply lags further behind; see the PriorityRequests feature gate
 
-	// For each member, before it applies the request:
+	// These fields are used by every member before it applies the request.
 
 	Quick   bool                              // usually takes microseconds
 	Stores  bool                              // the revision log stores the content of the request
-	Deletes func(body []byte) []base.KeyRange // the ranges it may delete: each key needs a tombstone
+	Deletes func(body []byte) []base.KeyRange // returns the ranges that may be deleted; each key needs a tombstone
 
 	// The remaining fields determine an entry's result, so they must be the same on all members. They
-	// are evaluated in this order. Refusal evaluates all but run before the request is proposed.
+	// are evaluated in the order listed. Before a request is proposed, the Refusal method evaluates all of
+	// them except the run field.
 
 	root           bool               // requires the root role
-	decode         func(*apply) error // decodes the body for cost, may and run
+	decode         func(*apply) error // decodes the body for the cost, may and run functions
 	cost           func(*apply) int64 // quota cost in bytes; if positive, NOSPACE rejects the request
 	stopsOnCorrupt bool               // rejected while a CORRUPT alarm is active
-	may            func(*apply) error // checks permissions, unless run does
+	may            func(*apply) error // checks permissions, unless the run function does so itself
 	run            func(*apply) error // applies the request; a rejection is an *errs.Error
 }
 
@@ -106,7 +107,7 @@ var unknown = Rules{run: func(a *apply) error {
 	return invalid(errors.New("the request is of an unknown kind"))
 }}
 
-// RulesOf returns the rules of a kind, never nil.
+// RulesOf returns the rules for requests of kind k. It never returns nil.
 func RulesOf(k wire.Kind) *Rules {
 	if uint32(k) < uint32(len(kinds)) && kinds[k] != nil {
 		return kinds[k]

@@ -6,7 +6,7 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// TestEveryKindHasItsRow checks that kinds is complete, because a missing row would stop the member.
+// TestEveryKindHasItsRow checks that the kinds table is complete, because a missing row would stop the member.
 func TestEveryKindHasItsRow(t *testing.T) {
 	known := 0
 	for k := wire.Kind(-1); k < 10_000; k++ {

@@ -16,8 +16,8 @@ import (
 )
 
 // Machine is the replicated state of one member. Only the apply goroutine may call Apply and the
-// other methods that change it. The comments of the stores say which of their methods any goroutine
-// may call.
+// other methods that change the state. The documentation of each store says which of its methods may be
+// called from any goroutine.
 type Machine struct {
 	KV      *mvcc.Store
 	Leases  *lease.Store
@@ -44,45 +44,45 @@ type Result struct {
 	Cost     int64 // for the space quota, in bytes
 	Done     Operations
 
-	// The response, if it is wanted. The byte slices are valid until the next Publish of the key
-	// space.
+	// These fields hold the response, if it is wanted. The byte slices are valid until the next Publish of
+	// the key space.
 	PrevKVs   [][]byte // encoded; a put has at most one
 	Deleted   int64
 	Range     mvcc.RangeResult
 	Succeeded bool   // for a Txn
-	Responses []byte // for a Txn, encoded; valid until the next one is applied
+	Responses []byte // encoded responses of a Txn; valid until the next Txn is applied
 	// Unread replaces PrevKVs and Responses if the response is too large to read during apply. It is
 	// read after the next Publish.
 	Unread *Unread
 	Alarms []alarm.Alarm
 
-	// What changed, for the components that track the state.
+	// These fields tell the components that track the state what has changed.
 	Granted     lease.Info
 	Revoked     base.LeaseID
 	Checkpoints []lease.Info
 	Compaction  Compaction
 
-	// Auth is the result of a request to the auth store, nil for all others.
+	// Auth is the result of a request to the auth store. It is nil for all other requests.
 	Auth *AuthResult
 
-	// The new cluster version and the one before. Both are empty if it has not changed.
+	// These are the new and the previous cluster version. Both are empty if the version has not changed.
 	Version, VersionBefore string
 
 	// SkippedV2Write is set if the entry wrote to the v2 key space, which we do not store.
 	SkippedV2Write bool
 
-	// Configuration changes. Conf is nil if the change was invalid.
+	// These fields describe a configuration change. Conf is nil if the change was invalid.
 	IsConf  bool
 	Conf    *pb.ConfChange
-	Change  membership.Change   // its content
-	Members []membership.Member // after the change, if the result is wanted
+	Change  membership.Change   // the decoded content of Conf
+	Members []membership.Member // the members after the change, if the result is wanted
 }
 
 // Operations counts the operations of a request in the same way as etcd. A compare counts as a range,
 // and so does reading the previous pairs for a put or a delete.
 type Operations struct {
 	Puts, Deletes, Ranges int
-	PutBytes              int64 // of keys and values
+	PutBytes              int64 // total size of the keys and values that were put
 	// Txns counts the groups of two or more operations that ran against the same state. A write
 	// transaction evaluates its compares and checks against the preceding state, so it adds 0, 1 or 2.
 	Txns int
@@ -97,8 +97,8 @@ func (o *Operations) Add(p Operations) {
 	o.Txns += p.Txns
 }
 
-// together counts a Txn if there is more than one operation. All of them must have used the same
-// state.
+// together increments Txns if o has more than one operation. All of the operations must have run against
+// the same state.
 func (o Operations) together() Operations {
 	if o.Puts+o.Deletes+o.Ranges > 1 {
 		o.Txns++
@@ -110,11 +110,11 @@ func (o Operations) together() Operations {
 type Compaction struct {
 	Accepted bool
 	Revision int64
-	Physical bool // the proposer waits until it has run
+	Physical bool // the proposer waits until the compaction has finished
 }
 
-// Apply applies one entry. want reports whether the response to a request ID is needed, which is the
-// case on the member that proposed it. Apply may retain the entry's bytes.
+// Apply applies one entry. The want function reports whether the response for a request ID is needed, which
+// is the case on the member that proposed the request. Apply may retain the entry's bytes.
 func (m *Machine) Apply(e *pb.Entry, want func(id uint64) bool) (Result, error) {
 	var err error
 	m.res.Index = base.Index(e.GetIndex())
@@ -157,7 +157,7 @@ func (m *Machine) applyConf(data []byte, want func(uint64) bool, res *Result) er
 	return nil
 }
 
-// applyRequest applies a request by the rules of its kind, see kinds.go.
+// applyRequest applies a request according to the rules for its kind; see kinds.go.
 func (m *Machine) applyRequest(data []byte, want func(uint64) bool, res *Result) error {
 	req, err := wire.ParseRaftRequest(data)
 	if err != nil {
@@ -180,7 +180,7 @@ func (m *Machine) applyRequest(data []byte, want func(uint64) bool, res *Result)
 	return a.outcome(err)
 }
 
-// apply applies one request. Its memory is reused.
+// apply holds the state needed to apply one request. Its memory is reused for the next request.
 type apply struct {
 	*Machine
 	kind  wire.Kind
@@ -188,13 +188,13 @@ type apply struct {
 	res   *Result
 	body  []byte
 	want  bool
-	// caller is the user that the request was proposed for.
+	// caller is the user on whose behalf the request was proposed.
 	caller auth.Caller
 
-	putReq    wire.PutRequest // decoded body, by kind
+	putReq    wire.PutRequest // the decoded body; which field is set depends on the kind
 	deleteReq wire.DeleteRangeRequest
 	txnReq    wire.TxnRequest
-	name      string // of a UserGet or RoleGet
+	name      string // the user or role named in a UserGet or RoleGet
 }
 
 // forget drops all references to the memory of the entry.
@@ -203,7 +203,7 @@ func (a *apply) forget() {
 	a.putReq, a.deleteReq, a.txnReq = wire.PutRequest{}, wire.DeleteRangeRequest{}, wire.TxnRequest{}
 }
 
-// nothing applies a request that only tests propose.
+// nothing is a no-op handler for a kind of request that only tests propose.
 func (a *apply) nothing() error { return nil }
 
 // outcome stores a rejection in the result, and returns any other error.

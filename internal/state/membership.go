@@ -35,7 +35,7 @@ func Classify(e *pb.Entry) EntryClass {
 	return OtherEntry
 }
 
-// ApplyMembership applies a MembershipEntry to members. As in Apply, a configuration change that
+// ApplyMembership applies a MembershipEntry to the given store. As in Apply, a configuration change that
 // is rejected changes nothing and is not an error.
 func ApplyMembership(members *membership.Store, e *pb.Entry) error {
 	m := &Machine{Members: members}

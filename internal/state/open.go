@@ -16,7 +16,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// NewMachine returns a Machine with empty stores and no KV. minLeaseTTL is in seconds.
+// NewMachine returns a Machine with empty stores and a nil KV field. The minimum lease TTL is in seconds.
 func NewMachine(minLeaseTTL int64, maxLearners int) *Machine {
 	return &Machine{
 		Leases:  lease.NewStore(minLeaseTTL),
@@ -27,7 +27,7 @@ func NewMachine(minLeaseTTL int64, maxLearners int) *Machine {
 }
 
 // Open loads a checkpoint into a new Machine, or creates an empty state if ck is nil. It opens the
-// revision log itself, ignoring kv.Log. On success the caller must close KV and then the returned log.
+// revision log itself, ignoring kv.Log. On success the caller must close m.KV and then the returned log.
 func (m *Machine) Open(ck *checkpoint.Checkpoint, opts revlog.Options, kv mvcc.Config) (_ *revlog.Log, err error) {
 	pos := mvcc.EmptyPosition()
 	if ck == nil {

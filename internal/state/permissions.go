@@ -6,13 +6,13 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// The permissions that requests need while authentication is on. They are checked when an entry is
-// applied, and when a read-only transaction is served without the raft log.
+// This file defines the permissions that requests need while authentication is enabled. They are checked
+// when an entry is applied, and when a read-only transaction is served without the raft log.
 
 // Refusal returns the error with which a request would currently be rejected because of its caller.
 // It returns nil if the request is permitted, or if that can only be checked during apply.
 func (m *Machine) Refusal(c auth.Caller, kind wire.Kind, body []byte) error {
-	if c.CheckRoot() == nil { // also if authentication is off
+	if c.CheckRoot() == nil { // this also succeeds if authentication is disabled
 		return nil
 	}
 	a := &apply{Machine: m, kind: kind, rules: RulesOf(kind), body: body, caller: c}
@@ -20,7 +20,7 @@ func (m *Machine) Refusal(c auth.Caller, kind wire.Kind, body []byte) error {
 		return err
 	}
 	// A transaction without keys needs no permission, so unauthenticated clients could fill the raft
-	// log with large ones. This check is not repeated during apply.
+	// log with large transactions. This check is not repeated during apply.
 	if kind == wire.KindTxn && len(body) > anonymousTxnBytes {
 		return c.CheckKnown()
 	}
@@ -96,7 +96,7 @@ func (m *Machine) MayWriteLease(c auth.Caller, id base.LeaseID) error {
 	return m.mayLease(c, id, true)
 }
 
-// MayReadLease checks the permission to read all keys of a lease.
+// MayReadLease checks that the caller may read all keys of a lease.
 func (m *Machine) MayReadLease(c auth.Caller, id base.LeaseID) error {
 	return m.mayLease(c, id, false)
 }
@@ -108,7 +108,7 @@ type leaseCaller struct {
 }
 
 func (m *Machine) mayLease(c auth.Caller, id base.LeaseID, write bool) (err error) {
-	if id == 0 || c.CheckRoot() == nil { // also if authentication is off
+	if id == 0 || c.CheckRoot() == nil { // CheckRoot also succeeds if authentication is disabled
 		return nil
 	}
 	check := c.CheckRead

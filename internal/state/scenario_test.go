@@ -21,16 +21,16 @@ import (
 	"keelson/internal/testing/golden"
 )
 
-// TestScenarios runs the scripts in testdata. A case is
+// TestScenarios runs the scripts in testdata. Each case has this form:
 //
-//	command request as protobuf text, on as many lines as it likes
+//	command request as protobuf text, on any number of lines
 //	----
 //	the result
 //
-// The commands are those of requests below, "conf TYPE JSON" for a configuration change, "read
-// REQUEST" for a read-only transaction on the published view, and "dump" for the whole state. "as
-// NAME" before a command is its user, "as NAME@REVISION" a user authenticated at another revision
-// of the auth store. # starts a comment.
+// The commands are the keys of the requests table below, plus "conf TYPE JSON" for a configuration change,
+// "read REQUEST" for a read-only transaction on the published view, and "dump" for the whole state. The prefix
+// "as NAME" runs a command as that user, and "as NAME@REVISION" runs it as a user who authenticated at another
+// revision of the auth store. A # starts a comment.
 func TestScenarios(t *testing.T) {
 	golden.Scripts(t, func(t *testing.T, script string) string {
 		f := newFeed(t)
@@ -38,7 +38,7 @@ func TestScenarios(t *testing.T) {
 	})
 }
 
-// requests are the commands that become an entry.
+// requests holds the commands that are turned into log entries.
 var requests = map[string]struct {
 	kind wire.Kind
 	msg  func() proto.Message

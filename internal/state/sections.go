@@ -6,7 +6,7 @@ import (
 	"keelson/internal/storage/checkpoint"
 )
 
-// Names of the sections of a checkpoint, each in the encoding of its store.
+// These are the names of the sections of a checkpoint. Each section uses the encoding of its store.
 const (
 	SectionLeases  = "leases"
 	SectionMembers = "members"
@@ -17,8 +17,8 @@ const (
 	SectionAuth = "auth-etcd"
 )
 
-// Sections encodes all stores except the key space for a checkpoint. hashes are the cached hashes
-// of compactions.
+// Sections encodes all stores except the key space for a checkpoint. The hashes argument holds the cached
+// compaction hashes.
 func (m *Machine) Sections(hashes []byte) ([]checkpoint.Section, error) {
 	members, err := m.Members.AppendTo(nil)
 	if err != nil {
@@ -61,7 +61,7 @@ func (m *Machine) Restore(secs []checkpoint.Section) (hashes []byte, err error) 
 	return hashes, m.Auth.Restore(users)
 }
 
-// AttachLeases finds the keys of each lease in the key space. A checkpoint does not contain them.
+// AttachLeases scans the key space to attach keys to their leases, because checkpoints do not record this.
 func (m *Machine) AttachLeases() {
 	if m.Leases.Len() == 0 {
 		return

@@ -14,11 +14,11 @@ import (
 
 // A transaction runs in three steps:
 //
-//  1. decide evaluates the compares against the state before the transaction, and chooses the
-//     branches to execute, including nested ones.
-//  2. check looks for anything on those branches that could fail, so that the transaction fails
-//     as a whole or not at all.
-//  3. run executes the operations in order. Each sees the changes made by its predecessors.
+//  1. The decide method evaluates the compares against the state before the transaction, and chooses
+//     the branches to execute, including the branches of nested transactions.
+//  2. The check method looks for anything on those branches that could fail, so that the transaction
+//     fails as a whole or not at all.
+//  3. The run method executes the operations in order. Each sees the changes made by its predecessors.
 
 func (a *apply) txn() error {
 	tx := a.KV.Begin()
@@ -58,7 +58,7 @@ func (a *apply) txn() error {
 	return err
 }
 
-// TxnResponse is the response to a transaction. If Unread is not nil, the responses are not read yet.
+// TxnResponse is the response to a transaction. If Unread is not nil, the responses have not been read yet.
 type TxnResponse struct {
 	Succeeded bool
 	Responses []byte // encoded
@@ -66,7 +66,7 @@ type TxnResponse struct {
 }
 
 // ReadTxn evaluates a read-only transaction on a view. It reads at most atOnce bytes of key-value pairs
-// immediately and defers the rest. done counts the operations even if the transaction fails.
+// immediately and defers the rest. The done result counts the operations, even if the transaction fails.
 func (m *Machine) ReadTxn(
 	ctx context.Context,
 	v *mvcc.View,
@@ -98,15 +98,15 @@ func (m *Machine) CheckTxn(v *mvcc.View, r *wire.TxnRequest) error {
 	return t.check(r, v.Revision())
 }
 
-// ReadsAtRevision reports whether a range of a transaction, not counting nested ones, asks for a
-// revision.
+// ReadsAtRevision reports whether any range in a transaction asks for a specific revision. It does not look
+// at nested transactions.
 func ReadsAtRevision(r *wire.TxnRequest) bool {
 	atRevision := func(op wire.RequestOp) bool { return op.Range != nil && op.Range.Revision != 0 }
 	return slices.ContainsFunc(r.Success, atRevision) || slices.ContainsFunc(r.Failure, atRevision)
 }
 
-// IsReadOnly reports whether all operations of both branches are ranges. A transaction with a
-// nested one counts as a write, as in etcd.
+// IsReadOnly reports whether all operations in both branches are ranges. As in etcd, a transaction that
+// contains a nested transaction counts as a write.
 func IsReadOnly(r *wire.TxnRequest) bool {
 	for _, ops := range [...][]wire.RequestOp{r.Success, r.Failure} {
 		for i := range ops {
@@ -130,8 +130,8 @@ func IsSerializable(r *wire.TxnRequest) bool {
 	return true
 }
 
-// txn is one evaluation of a transaction. path holds the outcome of each executed transaction, outer
-// before inner, and next is the current position in path.
+// txn holds the state of one evaluation of a transaction. The path field holds the outcome of each executed
+// transaction, outer before inner, and the next field is the current position in that path.
 type txn struct {
 	*Machine
 	want   bool
@@ -143,17 +143,17 @@ type txn struct {
 
 	path      []bool
 	next      int
-	ops, puts int // on the path, counted by check
+	ops, puts int // number of operations and puts on the path, counted by the check method
 
 	parts   []part // the responses of the operations
-	left    int    // bytes of pairs that may still be read at once
-	unread  bool   // some are to be read later
-	encoded []byte // memory for the responses
+	left    int    // bytes of key-value pairs that may still be read immediately
+	unread  bool   // whether some pairs have been deferred
+	encoded []byte // reusable buffer for the encoded responses
 }
 
 func (t *txn) restart() { t.next = 0 }
 
-// branch returns the operations to execute, by the outcome in path.
+// branch returns the operations to execute, according to the next outcome in t.path.
 func (t *txn) branch(r *wire.TxnRequest) (ops []wire.RequestOp, succeeded bool) {
 	succeeded = t.path[t.next]
 	t.next++
@@ -192,8 +192,8 @@ func (t *txn) decide(r *wire.TxnRequest) error {
 	return nil
 }
 
-// holds evaluates one compare. For a range it must be true for every key. If there is no key, a
-// compare of values is false, and all other targets are 0.
+// holds evaluates one compare. A compare over a range must be true for every key. If no key exists, a
+// compare of values is false, and all other targets are treated as 0.
 func (t *txn) holds(c *wire.Compare) (bool, error) {
 	if c.Range().IsSingle() {
 		e, ok := t.read.Get(c.Key)
@@ -242,8 +242,8 @@ func compareNumber(c *wire.Compare, e mvcc.Entry) bool {
 	return outcome(c.Result, cmp.Compare(e.Number(number), v))
 }
 
-// numberOf returns the target of a compare and the number it is compared with. ok is false for
-// values and unknown targets.
+// numberOf returns the target of a compare and the number that the target is compared with. It returns false
+// for value compares and unknown targets.
 func numberOf(c *wire.Compare) (of mvcc.Number, v int64, ok bool) {
 	switch c.Target {
 	case wire.CompareVersion:
@@ -273,8 +273,8 @@ func outcome(result int32, order int) bool {
 	return true
 }
 
-// check returns the error if an operation on the path fails. rev is the revision before the
-// transaction: ranges at the next revision are in the future.
+// check returns an error if any operation on the path would fail. The rev argument is the revision before the
+// transaction, so a range at the next revision counts as being in the future.
 func (t *txn) check(r *wire.TxnRequest, rev int64) error {
 	t.restart()
 	return t.checkBranch(r, rev)
@@ -377,7 +377,7 @@ func (t *txn) runPut(r *wire.PutRequest) error {
 	return err
 }
 
-// mayRead reports whether another pair may be read at once.
+// mayRead reports whether another key-value pair may be read immediately.
 func (t *txn) mayRead() bool { return t.left > 0 }
 
 // addPart records the response of an executed operation.

@@ -10,15 +10,15 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// The paths at which etcd 3.5 keeps cluster metadata in its v2 store. Clients of the v2 API cannot
-// write them, because their keys are below /1.
+// These are the paths at which etcd 3.5 keeps cluster metadata in its v2 store. Clients of the v2 API cannot
+// write to these paths, because client keys are stored under /1.
 const v2VersionPath = "/0/version"
 
 var v2AttributesPath = regexp.MustCompile(`^/0/members/([[:xdigit:]]{1,16})/attributes$`)
 
 // v2 applies a request for etcd's v2 store. Member attributes and the cluster version take effect
 // like their v3 counterparts. We have no v2 key space, so a write to it is skipped and reported in
-// the result. It must not stop the member: the entry is committed, and the v3 data is unaffected.
+// the result. Such a write must not stop the member: the entry is committed, and the v3 data is unaffected.
 func (a *apply) v2() error {
 	var r wire.V2Request
 	if err := r.UnmarshalWire(a.body); err != nil {

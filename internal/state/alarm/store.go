@@ -15,7 +15,7 @@ import (
 // Kind is the type of an alarm. Its values match etcdserverpb.AlarmType.
 type Kind int32
 
-// None is only used in requests and means any kind.
+// These are the alarm kinds. None is only used in requests, where it means any kind.
 const (
 	None    Kind = 0
 	NoSpace Kind = 1
@@ -68,8 +68,7 @@ func (s *Store) Deactivate(a Alarm) bool {
 	return had
 }
 
-// List returns the alarms of a kind, or all of them for None, ordered by
-// member and kind.
+// List returns the alarms of kind k, or all alarms if k is None, ordered by member and kind.
 func (s *Store) List(k Kind) []Alarm {
 	s.mu.RLock()
 	var out []Alarm
@@ -85,7 +84,7 @@ func (s *Store) List(k Kind) []Alarm {
 	return out
 }
 
-// Active reports whether any member has an alarm of the kind.
+// Active reports whether any member has an active alarm of kind k.
 func (s *Store) Active(k Kind) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -109,7 +108,7 @@ func (s *Store) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-// Restore replaces the content of the store by a section written by AppendTo.
+// Restore replaces the contents of the store with a section written by AppendTo.
 func (s *Store) Restore(section []byte) error {
 	c := decode.Cursor{B: section}
 	set := make(map[Alarm]struct{})

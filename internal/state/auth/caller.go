@@ -7,7 +7,7 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// Identity is a user's name, and the revision of the store at which it was authenticated.
+// Identity holds a user's name and the auth store revision at which the user was authenticated.
 type Identity struct {
 	Name     string
 	Revision uint64
@@ -17,10 +17,11 @@ type Identity struct {
 // The zero value may do everything, as when authentication is disabled.
 type Caller struct {
 	view     *View
-	identity *Identity // nil: not authenticated
+	identity *Identity // nil if the caller is not authenticated
 }
 
-// Name returns the user's name, "" if not authenticated. The log stores name and revision.
+// Name returns the user's name, or "" if the caller is not authenticated. The name and the revision are
+// stored in the log.
 func (c Caller) Name() string {
 	if c.identity == nil {
 		return ""
@@ -28,7 +29,7 @@ func (c Caller) Name() string {
 	return c.identity.Name
 }
 
-// Revision returns the revision of the identity, 0 if not authenticated.
+// Revision returns the revision of the caller's identity, or 0 if the caller is not authenticated.
 func (c Caller) Revision() uint64 {
 	if c.identity == nil {
 		return 0

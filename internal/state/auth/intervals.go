@@ -12,10 +12,10 @@ import (
 	"keelson/internal/base"
 )
 
-// interval is the keys in [lo, hi). A nil hi is unbounded.
+// interval represents the keys in [lo, hi). If hi is nil, there is no upper bound.
 type interval struct{ lo, hi []byte }
 
-// intervals are sorted and neither overlap nor touch.
+// intervals is a sorted list of intervals that neither overlap nor touch.
 type intervals []interval
 
 // after reports whether the upper bound hi is greater than k.
@@ -38,7 +38,7 @@ func merged(all intervals) intervals {
 
 // cover reports whether all keys of a range are in the intervals.
 func (in intervals) cover(kr base.KeyRange) bool {
-	// The interval that may contain the first key.
+	// Find the only interval that can contain the first key.
 	n := sort.Search(len(in), func(i int) bool { return bytes.Compare(in[i].lo, kr.Key) > 0 }) - 1
 	if n < 0 || !after(in[n].hi, kr.Key) {
 		return false
@@ -53,7 +53,7 @@ func (in intervals) cover(kr base.KeyRange) bool {
 	return bytes.Compare(hi, kr.End) >= 0
 }
 
-// rights returns the intervals that permissions allow to read and to write.
+// rights returns the intervals that the granted permissions make readable and writable.
 func rights(granted []*authpb.Permission) (read, write intervals) {
 	for _, p := range granted {
 		lo, hi := rangeOf(p).Bounds()
@@ -67,7 +67,7 @@ func rights(granted []*authpb.Permission) (read, write intervals) {
 	return merged(read), merged(write)
 }
 
-// allows reports whether a permission allows do. Unknown types allow nothing.
+// allows reports whether p permits the given type of access. A permission of unknown type allows nothing.
 func allows(p *authpb.Permission, do authpb.Permission_Type) bool {
 	return p.PermType == do || p.PermType == authpb.Permission_READWRITE
 }
@@ -77,11 +77,11 @@ func allows(p *authpb.Permission, do authpb.Permission_Type) bool {
 type grants struct {
 	list        string         // the names of the roles
 	roles       []*authpb.Role // an element is nil if the role does not exist
-	once        sync.Once      // for the intervals
+	once        sync.Once      // guards building the intervals
 	read, write access
 }
 
-// access is the keys that may be read, or those that may be written.
+// access is a set of keys that may be read, or a set of keys that may be written.
 type access struct {
 	treeOnce sync.Once
 	in       intervals
@@ -108,10 +108,10 @@ func (g *grants) may(do authpb.Permission_Type, kr base.KeyRange) bool {
 	return a.in.cover(kr)
 }
 
-// coverNothing is the equivalent of cover for a range that ends before it begins. All members have
+// coverNothing is the equivalent of the cover method for a range that ends before it begins. All members have
 // to agree on the result, because a transaction with such a range may also write. etcd's result
 // depends on the structure of its interval tree, so we use the same tree. Every interval that the tree
-// visits contains the first key, so we stop at the first one; Contains would visit them all.
+// visits contains the first key, so we stop at the first interval; Contains would visit them all.
 func coverNothing(tree adt.IntervalTree, kr base.KeyRange) (found bool) {
 	tree.Visit(adt.NewBytesAffineInterval(kr.Key, kr.End), func(*adt.IntervalValue) bool {
 		found = true
@@ -120,7 +120,7 @@ func coverNothing(tree adt.IntervalTree, kr base.KeyRange) (found bool) {
 	return found
 }
 
-// treeOf returns etcd's interval tree of the permissions that allow do.
+// treeOf returns an etcd interval tree of the permissions that allow the given type of access.
 func treeOf(granted []*authpb.Permission, do authpb.Permission_Type) adt.IntervalTree {
 	tree := adt.NewIntervalTree()
 	for _, p := range granted {

@@ -13,8 +13,8 @@ import (
 	"keelson/internal/base"
 )
 
-// TestRightsModel compares intervals with a check of each key and permission, and with etcd's
-// interval tree.
+// TestRightsModel compares the intervals type with a brute-force check of each key and permission, and
+// with etcd's interval tree.
 func TestRightsModel(t *testing.T) {
 	var keys, ends [][]byte // all keys of up to three letters; the bounds of ranges
 	letters := []byte{0, 'a', 'b', 'c', 'd'}

@@ -62,7 +62,7 @@ func newSigned(c TokenConfig, options map[string]string) (*signed, error) {
 	return s, s.setKeys(pem[0], pem[1])
 }
 
-// setKeys parses PEM-encoded keys. For HMAC, private is the secret itself.
+// setKeys parses PEM-encoded keys. For HMAC, the private argument is the secret itself.
 func (s *signed) setKeys(public, private []byte) error {
 	var parsePublic, parsePrivate func([]byte) (any, error)
 	switch s.method.(type) {
@@ -169,6 +169,6 @@ func (s *signed) check(token string) (k ticket, err error) {
 	return k, nil
 }
 
-// Forget does nothing, as in etcd: the next revision of the store makes the token too old.
+// Forget does nothing, as in etcd, because the store's next revision makes the token outdated anyway.
 func (s *signed) Forget(string) {}
 func (s *signed) ForgetAll()    {}

@@ -9,8 +9,8 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// HashPassword returns the hash of a password for the log and the store. It takes tens of
-// milliseconds, and twice as long for each increment of cost.
+// HashPassword returns the password hash that is kept in the log and the store. Hashing takes tens of
+// milliseconds, and each increment of cost doubles that time.
 func HashPassword(password string, cost int) (string, error) {
 	hash, err := bcrypt.GenerateFromPassword([]byte(password), cost)
 	if errors.Is(err, bcrypt.ErrPasswordTooLong) {
@@ -19,8 +19,8 @@ func HashPassword(password string, cost int) (string, error) {
 	return base64.StdEncoding.EncodeToString(hash), err
 }
 
-// Cost returns the bcrypt cost for --bcrypt-cost. If bcrypt does not support it, ok is false and
-// cost is the default.
+// Cost returns the bcrypt cost for a value of --bcrypt-cost. If bcrypt does not support the requested value,
+// Cost returns the default cost and false.
 func Cost(requested uint) (cost int, ok bool) {
 	if requested < uint(bcrypt.MinCost) || requested > uint(bcrypt.MaxCost) {
 		return bcrypt.DefaultCost, false

@@ -60,7 +60,7 @@ func AppendEntry(dst []byte, e Entry) ([]byte, error) {
 
 var errSection = errors.New("auth section is malformed")
 
-// Entries decodes a section. The entries share its memory.
+// Entries decodes a section. The returned entries alias the section's memory.
 func Entries(section []byte) (entries []Entry, err error) {
 	names := Buckets()
 	c := decode.Cursor{B: section}
@@ -80,7 +80,7 @@ func Entries(section []byte) (entries []Entry, err error) {
 func (s *Store) AppendTo(dst []byte) ([]byte, error) {
 	v := s.View()
 	var entries []Entry
-	if v.enabled { // etcd has no such entry before authentication was ever on
+	if v.enabled { // etcd has no such entry until authentication is first enabled
 		entries = append(entries, Entry{bucketState, []byte(keyEnabled), []byte{1}})
 	}
 	entries = append(entries, Entry{bucketState, []byte(keyRevision), binary.BigEndian.AppendUint64(nil, v.revision)})
@@ -121,7 +121,8 @@ func marshalUser(u *authpb.User) ([]byte, error) {
 	return proto.MarshalOptions{}.MarshalAppend(b, &authpb.User{Options: u.Options})
 }
 
-// Restore replaces the content of the store by a section. An empty section is an unused store.
+// Restore replaces the contents of the store with the given section. An empty section represents a store
+// that has never been used.
 func (s *Store) Restore(section []byte) error {
 	entries, err := Entries(section)
 	if err != nil {

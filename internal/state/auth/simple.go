@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// simple implements Tokens with etcd's simple tokens, which are random words. Each member stores a
+// simple implements Tokens with etcd's simple tokens, which are random strings. Each member stores a
 // token when it applies the login, and expires it independently. Tokens are lost when the process exits.
 //
 //	KjqLbPzWkWxYcTdn.1042     the word, and the index of the entry before the login

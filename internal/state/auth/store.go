@@ -29,8 +29,8 @@ func NewStore() *Store {
 // View returns the current state.
 func (s *Store) View() *View { return s.view.Load() }
 
-// change publishes an edited copy of the view at the next revision. edit must copy anything that it
-// modifies, because users, roles and permissions are shared with older views.
+// change publishes an edited copy of the view at the next revision. The edit function must copy anything
+// that it modifies, because users, roles and permissions are shared with older views.
 func (s *Store) change(edit func(*View)) {
 	next := *s.View()
 	next.revision++
@@ -65,7 +65,7 @@ func (s *Store) Disable() bool {
 	return true
 }
 
-// AddUser adds a user. hash is what HashPassword returned.
+// AddUser adds a user. The hash argument must come from HashPassword.
 func (s *Store) AddUser(name, hash string, options *authpb.UserAddOptions) error {
 	if name == "" {
 		return errs.ErrUserEmpty
@@ -84,7 +84,7 @@ func (s *Store) AddUser(name, hash string, options *authpb.UserAddOptions) error
 	return nil
 }
 
-// setPassword stores a hash, unless the user has no password.
+// setPassword stores the hash in u, unless the user was created with NoPassword.
 func setPassword(u *authpb.User, hash string) (err error) {
 	if u.GetOptions().GetNoPassword() {
 		return nil
@@ -124,7 +124,7 @@ func (s *Store) ChangePassword(name, hash string) error {
 	return nil
 }
 
-// GrantRole grants a role to a user. The role root need not exist.
+// GrantRole grants a role to a user. The root role can be granted even if it does not exist.
 func (s *Store) GrantRole(user, role string) error {
 	v := s.View()
 	old, ok := v.users[user]
@@ -172,8 +172,8 @@ func without(roles []string, role string) (left []string) {
 	return left
 }
 
-// putUsers stores users with the current permissions of their roles. After a role has changed, us
-// must include every user who has that role.
+// putUsers stores the given users with the current permissions of their roles. After a role has changed,
+// the arguments must include every user who has that role.
 func (v *View) putUsers(us ...*authpb.User) {
 	v.users = maps.Clone(v.users)
 	for _, u := range us {

@@ -12,7 +12,7 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// The rules of each request are in the scenario package state/testdata/auth.txt.
+// The rules for each request are tested by the scenario in state/testdata/auth.txt.
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -21,7 +21,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// sample returns a store with authentication on, with the users root and eve. Eve has two roles.
+// sample returns a store with authentication enabled and two users, root and eve. User eve has two roles.
 func sample(t testing.TB) *Store {
 	t.Helper()
 	s := NewStore()

@@ -20,7 +20,7 @@ type tickets struct {
 type ticket struct {
 	token string
 	who   Identity
-	until time.Time // zero: never expires
+	until time.Time // zero if the ticket never expires
 }
 
 func newTickets(now func() time.Time, limit int) tickets {
@@ -40,7 +40,7 @@ func (t *tickets) add(k ticket) {
 	}
 }
 
-// find returns the user of a token. A positive ttl extends the token to expire ttl from now.
+// find returns the user that a token belongs to. If ttl is positive, the token's expiry is reset to ttl from now.
 func (t *tickets) find(token string, ttl time.Duration) (Identity, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

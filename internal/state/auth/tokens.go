@@ -19,35 +19,36 @@ type Tokens interface {
 	Note(Login)
 	// Token returns the token for the client.
 	Token(Login) (string, error)
-	// Identify returns the user of a token. revision is the store's current revision, which is used for
-	// tokens that do not carry their own.
+	// Identify returns the user that a token belongs to. The revision argument is the store's current
+	// revision, which is used for tokens that do not carry a revision of their own.
 	Identify(token string, revision uint64) (*Identity, bool)
 	// KnownFrom returns the log index that must be applied before an unknown token can be considered
-	// invalid, or 0 if there is none. The client may have logged in at a member that is further ahead.
+	// invalid, or 0 if there is no such index. This matters because the client may have logged in through a
+	// member that is further ahead in the log.
 	KnownFrom(token string) uint64
 	// Forget invalidates one user's stored tokens, and ForgetAll invalidates all stored tokens.
 	Forget(user string)
 	ForgetAll()
 }
 
-// Login is an applied login.
+// Login describes a login that has been applied.
 type Login struct {
 	User     string
 	Word     string // see Tokens.Word
 	Index    uint64 // index of the entry before the login, as in etcd
-	Revision uint64 // of the store
+	Revision uint64 // revision of the auth store
 }
 
 // TokenConfig is the configuration for NewTokens.
 type TokenConfig struct {
-	Kind   string                            // the flag --auth-token
-	TTL    time.Duration                     // of simple tokens; 0: default
+	Kind   string                            // value of the --auth-token flag
+	TTL    time.Duration                     // lifetime of simple tokens, or 0 for the default
 	Read   func(name string) ([]byte, error) // reads a key file
 	Now    func() time.Time
 	Secret io.Reader // secure random bytes
 }
 
-// Errors of --auth-token, with etcd's texts.
+// These errors report an invalid --auth-token. The messages match etcd's.
 var (
 	errOptions     = errors.New("auth: invalid auth options")
 	errNoKey       = errors.New("auth: missing key data")

@@ -20,7 +20,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// files are the key files, by name.
+// files maps the names of key files to their contents.
 type files map[string][]byte
 
 func (f files) read(name string) ([]byte, error) {

@@ -19,7 +19,7 @@ type View struct {
 	roles    map[string]*authpb.Role
 }
 
-// account is a user with the permissions of all roles.
+// account is a user together with the permissions of all of the user's roles.
 type account struct {
 	*authpb.User
 	root bool
@@ -29,7 +29,7 @@ type account struct {
 // Enabled reports whether authentication is on.
 func (v *View) Enabled() bool { return v.enabled }
 
-// Revision counts the changes of users and roles.
+// Revision returns the store's revision, which increases with each change to users or roles.
 func (v *View) Revision() uint64 { return v.revision }
 
 // For returns the Caller for an identity in this view. A nil identity is unauthenticated.
@@ -83,8 +83,8 @@ func (v *View) PermissionsOf(role string) ([]*authpb.Permission, error) {
 	return r.KeyPermission, nil
 }
 
-// CheckPassword returns an error unless the password is right. It takes equally long for users that
-// do not exist or have no password, so its time does not reveal names.
+// CheckPassword returns an error unless the password is correct. It takes just as long for users that
+// do not exist or have no password, so its timing does not reveal which user names exist.
 func (v *View) CheckPassword(user, password string) error {
 	if !v.enabled {
 		return errs.ErrAuthNotEnabled

@@ -11,7 +11,7 @@ type checked struct {
 	// order lists the keys in the order in which they were attached, including some that have since
 	// been detached. It is nil until the first check.
 	order []string
-	upTo  map[any]int // for each caller, the length of the prefix of order that is allowed
+	upTo  map[any]int // for each caller, how many leading elements of the order field are known to be allowed
 }
 
 const (
@@ -27,16 +27,17 @@ func (a *checked) attached(key string) {
 	}
 }
 
-// detached resets a once most keys in order have been detached. keys is the number still attached.
+// detached resets the recorded checks once most of the keys in a.order have been detached. The keys argument
+// is the number of keys that are still attached.
 func (a *checked) detached(keys int) {
 	if len(a.order) > 2*keys+checkedAtOnce {
 		*a = checked{}
 	}
 }
 
-// AllKeys reports whether allowed returns true for every key attached to a lease. It returns true if
-// the lease does not exist. Results are cached by caller, which is compared with ==, so a key that was
-// once allowed for a caller must remain allowed. allowed must not use the store.
+// AllKeys reports whether the allowed function returns true for every key attached to a lease. It returns
+// true if the lease does not exist. Results are cached per caller, and callers are compared with ==, so a key
+// that was once allowed for a caller must remain allowed. The allowed function must not use the store.
 func (s *Store) AllKeys(id base.LeaseID, caller any, allowed func(key string) bool) bool {
 	for {
 		if all, more := s.someKeys(id, caller, allowed); !all || !more {

@@ -8,14 +8,14 @@ import (
 // keySet holds the keys of a lease in byte order. Revocation needs that order, and sorting 300,000
 // keys at that point would delay all writes. The zero value is an empty set.
 type keySet struct {
-	chunks [][]string // ascending; none is empty
+	chunks [][]string // in ascending order; no chunk is empty
 	len    int
 }
 
 // chunkKeys is the maximum number of keys in a chunk, so a change moves at most 4 KiB.
 const chunkKeys = 256
 
-// find returns the position of key, or where it has to be inserted.
+// find returns the position of key, or the position at which it would be inserted.
 func (s *keySet) find(key string) (chunk, i int, found bool) {
 	if s.len == 0 {
 		return 0, 0, false

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestKeySet compares a set with a map while it grows to many chunks and becomes empty, three times.
+// TestKeySet compares a keySet with a map while growing it to many chunks and emptying it again, three times.
 func TestKeySet(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var s keySet

@@ -15,7 +15,7 @@ import (
 
 // Timing parameters, most of which match etcd's.
 const (
-	// RevokeRetry is the time until Due returns an expired lease again.
+	// RevokeRetry is how long Due waits before it returns the same expired lease again.
 	RevokeRetry = 7 * time.Second
 	// spreadPerSecond limits how many leases expire per second after a leader change, provided that
 	// there are at least spreadFrom leases.
@@ -37,14 +37,14 @@ type Lessor struct {
 	items   map[base.LeaseID]*item
 	expiry  itemHeap
 	check   itemHeap
-	// checkpointed holds the leases that have a checkpoint in the log, or on its way there.
+	// checkpointed holds the leases whose checkpoint is in the log or is about to be written to it.
 	checkpointed map[base.LeaseID]struct{}
 }
 
-// item holds the times of one lease.
+// item holds the deadlines of one lease.
 type item struct {
 	id        base.LeaseID
-	ttl       int64     // granted, seconds
+	ttl       int64     // granted TTL in seconds
 	expires   time.Time // when the lease expires
 	due       time.Time // when Due returns it next
 	checkAt   time.Time // when its remaining TTL is next checkpointed; zero if it is not in Lessor.check
@@ -52,8 +52,8 @@ type item struct {
 	checkPos  int
 }
 
-// NewLessor returns a Lessor without leases. Unless checkpoints is set, Checkpoints never returns
-// anything.
+// NewLessor returns a Lessor without leases. If the checkpoints argument is false, the Checkpoints method
+// never returns any leases.
 func NewLessor(c clock.Clock, checkpoints bool) *Lessor {
 	l := &Lessor{clock: c, checkpoints: checkpoints}
 	l.clearLocked()
@@ -73,14 +73,14 @@ func (l *Lessor) clearLocked() {
 	}
 }
 
-// Promote starts expiry because this member has become the leader. Each lease gets its full TTL
-// plus extend (one election timeout), because clients could not renew without a leader. If very
-// many leases would expire together, they are spread out.
+// Promote starts expiring leases. It is called when this member becomes the leader. Each lease gets its full
+// TTL plus the given extension (one election timeout), because clients could not renew leases while there was
+// no leader. If a large number of leases would expire at once, their expiry times are spread out.
 func (l *Lessor) Promote(all []Info, extend time.Duration) {
 	l.promote(all, extend, func(in Info) int64 { return in.TTL })
 }
 
-// Resume is like Promote, but a lease with a checkpoint only gets the TTL of that checkpoint.
+// Resume is like Promote, but a lease that has a checkpoint only gets the TTL recorded in that checkpoint.
 func (l *Lessor) Resume(all []Info, extend time.Duration) { l.promote(all, extend, Info.Left) }
 
 func (l *Lessor) promote(all []Info, extend time.Duration, ttl func(Info) int64) {
@@ -97,7 +97,7 @@ func (l *Lessor) promote(all []Info, extend time.Duration, ttl func(Info) int64)
 	}
 }
 
-// spreadLocked delays expiries so that at most spreadPerSecond are in one second.
+// spreadLocked delays expiry times so that at most spreadPerSecond leases expire in one second.
 func (l *Lessor) spreadLocked(now time.Time) {
 	order := slices.Clone(l.expiry.items)
 	slices.SortFunc(order, func(a, b *item) int { return a.expires.Compare(b.expires) })
@@ -117,7 +117,7 @@ func (l *Lessor) spreadLocked(now time.Time) {
 	}
 }
 
-// Demote stops expiry because this member is no longer the leader.
+// Demote stops expiring leases. It is called when this member is no longer the leader.
 func (l *Lessor) Demote() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -149,7 +149,8 @@ func (l *Lessor) Revoked(id base.LeaseID) {
 	}
 }
 
-// Checkpointed records an applied checkpoint, in seconds. 0 clears it. The expiry does not change.
+// Checkpointed records that a checkpoint with the given remaining TTL, in seconds, has been applied. A value
+// of 0 clears the checkpoint. The lease's expiry time does not change.
 func (l *Lessor) Checkpointed(id base.LeaseID, remaining int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -172,8 +173,8 @@ func (l *Lessor) WithCheckpoint() []base.LeaseID {
 // Renewal is the result of Renew.
 type Renewal struct {
 	TTL     int64 // granted TTL in seconds
-	Expired bool  // expired and being revoked: wait until it is removed
-	Clear   bool  // its checkpoint must be cleared through the log first
+	Expired bool  // the lease has expired and is being revoked; wait until it is removed
+	Clear   bool  // the lease's checkpoint must first be cleared through the log
 }
 
 // Renew resets a lease to its full TTL. It returns ErrNotPrimaryLessor if this member is not the
@@ -200,7 +201,7 @@ func (l *Lessor) Renew(id base.LeaseID) (Renewal, error) {
 	return Renewal{TTL: it.ttl, Clear: checkpointed}, nil
 }
 
-// Remaining returns the remaining time of a lease, negative if it has expired.
+// Remaining returns the remaining time of a lease, which is negative if the lease has expired.
 func (l *Lessor) Remaining(id base.LeaseID) (time.Duration, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -244,8 +245,7 @@ func (l *Lessor) Expired(id base.LeaseID) bool {
 	return err == nil && left <= 0
 }
 
-// Due returns up to limit expired leases. It returns a lease again after RevokeRetry, if it still
-// exists.
+// Due returns up to limit expired leases. A lease that still exists after RevokeRetry is returned again.
 func (l *Lessor) Due(limit int) []base.LeaseID {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -279,8 +279,8 @@ func (l *Lessor) Checkpoints(limit int) []Info {
 	return out
 }
 
-// leftAt returns the remaining TTL, rounded up so that a lease never expires early. ok is false if
-// it has expired.
+// leftAt returns the remaining TTL, rounded up so that a lease never expires early. It returns false if
+// the lease has expired.
 func (it *item) leftAt(now time.Time) (Info, bool) {
 	left := it.expires.Sub(now)
 	if left <= 0 {
@@ -309,10 +309,10 @@ func (l *Lessor) scheduleCheckLocked(it *item, now time.Time) {
 	}
 }
 
-// seconds converts a TTL; the longest one allowed (285 years) fits a Duration.
+// seconds converts a TTL to a Duration. The longest allowed TTL (285 years) does not overflow.
 func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
 
-// itemHeap is a container/heap whose items know their positions.
+// itemHeap implements heap.Interface and stores each item's position in the item.
 type itemHeap struct {
 	items []*item
 	less  func(a, b *item) bool

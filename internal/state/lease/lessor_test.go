@@ -85,7 +85,7 @@ func TestExpiry(t *testing.T) {
 		t.Fatal("a failed revocation is not tried again")
 	}
 	l.Revoked(1)
-	l.Revoked(1) // applied twice does no harm
+	l.Revoked(1) // revoking a second time is harmless
 	clk.Advance(time.Hour)
 	if got := l.Due(10); got != nil {
 		t.Fatalf("revoked, still due: %v", got)
@@ -136,7 +136,7 @@ func TestPromoteIgnoresCheckpoints(t *testing.T) {
 	}
 }
 
-// TestResume checks that leases get what is left plus the extension, and that the leases of an
+// TestResume checks that leases get their remaining TTL plus the extension, and that the leases of an
 // earlier term are forgotten.
 func TestResume(t *testing.T) {
 	l, clk := fakeLessor()
@@ -183,7 +183,7 @@ func TestSpread(t *testing.T) {
 		name  string
 		n     int
 		ttl   func(i int, rng *rand.Rand) int64
-		extra time.Duration // latest delay allowed
+		extra time.Duration // longest delay allowed
 	}{
 		{"one instant", 5000, func(int, *rand.Rand) int64 { return 30 }, 7 * time.Second},
 		{"already thin", 3000, func(i int, _ *rand.Rand) int64 { return int64(10 + i) }, 0},
@@ -361,7 +361,7 @@ func BenchmarkRenew100k(b *testing.B) {
 	}
 }
 
-// BenchmarkDue100k is what the leader does twice a second while nothing is due.
+// BenchmarkDue100k measures the check that the leader runs twice a second, when no lease is due.
 func BenchmarkDue100k(b *testing.B) {
 	l, _ := hundredThousand()
 	b.ReportAllocs()

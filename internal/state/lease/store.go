@@ -34,7 +34,7 @@ type Store struct {
 
 	mu         sync.RWMutex
 	leases     map[base.LeaseID]*storedLease
-	withOneKey int // how many of them have exactly one key
+	withOneKey int // number of leases that have exactly one key
 }
 
 // storedLease is a lease with its attached keys.
@@ -45,8 +45,8 @@ type storedLease struct {
 	checked
 }
 
-// NewStore returns an empty store. Shorter TTLs are raised to minTTL seconds, which must be equal
-// on all members.
+// NewStore returns an empty store. TTLs shorter than minTTL seconds are raised to minTTL, which must be the
+// same on all members.
 func NewStore(minTTL int64) *Store {
 	return &Store{minTTL: minTTL, leases: make(map[base.LeaseID]*storedLease)}
 }
@@ -73,8 +73,8 @@ func (s *Store) Grant(id base.LeaseID, ttl int64) (Info, error) {
 // Like returns an empty store with the same minimum TTL.
 func (s *Store) Like() *Store { return NewStore(s.minTTL) }
 
-// Replace moves the contents of from into s; from must not be used afterward. It closes the Gone
-// channels of leases that no longer exist.
+// Replace moves the contents of the given store into s. The given store must not be used afterward. Replace
+// closes the Gone channels of leases that no longer exist.
 func (s *Store) Replace(from *Store) { s.replace(from.leases) }
 
 func (s *Store) replace(leases map[base.LeaseID]*storedLease) {
@@ -105,7 +105,7 @@ func (s *Store) Keys(id base.LeaseID) ([]string, bool) {
 	return r.keys.all(), true
 }
 
-// Revoke removes a lease. The caller has deleted its keys in the same log entry.
+// Revoke removes a lease. The caller must already have deleted its keys, as part of the same log entry.
 func (s *Store) Revoke(id base.LeaseID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,8 +119,8 @@ func (s *Store) Revoke(id base.LeaseID) error {
 	return nil
 }
 
-// Checkpoint sets the remaining TTL of a lease in seconds, 0 for none. An unknown lease was revoked
-// meanwhile and is ignored.
+// Checkpoint sets the remaining TTL of a lease in seconds. A value of 0 clears the checkpoint. An unknown
+// lease is ignored, because it has been revoked in the meantime.
 func (s *Store) Checkpoint(id base.LeaseID, remaining int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,7 +152,8 @@ func (s *Store) Move(key []byte, from, to base.LeaseID) {
 	}
 }
 
-// countLocked is called with -1 before the keys of a lease change, and with 1 afterwards.
+// countLocked maintains s.withOneKey. Call it with a delta of -1 before the keys of a lease change, and with
+// a delta of 1 afterward.
 func (s *Store) countLocked(r *storedLease, delta int) {
 	if r.keys.len == 1 {
 		s.withOneKey += delta
@@ -166,7 +167,7 @@ func (s *Store) WithOneKey() int {
 	return s.withOneKey
 }
 
-// Lookup returns a lease.
+// Lookup returns the lease with the given ID and reports whether it exists.
 func (s *Store) Lookup(id base.LeaseID) (Info, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

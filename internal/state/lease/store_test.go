@@ -22,12 +22,12 @@ func TestGrantRules(t *testing.T) {
 		{1, 60, 60, nil},
 		{2, 2, 2, nil},
 		{3, 1, 2, nil},     // raised to the minimum
-		{4, 0, 2, nil},     // zero too
+		{4, 0, 2, nil},     // zero is also raised
 		{-5, -100, 2, nil}, // a negative TTL, and a negative ID, which is used as it is
 		{6, MaxTTL, MaxTTL, nil},
 		{7, MaxTTL + 1, 0, errs.ErrLeaseTTLTooLarge},
 		{1, 60, 0, errs.ErrLeaseExist},
-		{1, MaxTTL + 1, 0, errs.ErrLeaseTTLTooLarge}, // looked at before the ID
+		{1, MaxTTL + 1, 0, errs.ErrLeaseTTLTooLarge}, // the TTL is checked before the ID
 		{0, 60, 0, errs.ErrLeaseNotFound},
 	} {
 		in, err := s.Grant(c.id, c.ttl)
@@ -64,10 +64,10 @@ func TestMoveAttachesAndDetaches(t *testing.T) {
 		t.Fatalf("keys %q are not in byte order", got)
 	}
 	s.Move([]byte("b"), 1, 2)    // to another lease
-	s.Move([]byte("c"), 1, 0)    // to none
-	s.Move([]byte("a"), 1, 1)    // stays
-	s.Move([]byte("x"), 9, 3)    // from one that is gone
-	s.Move([]byte("\xff"), 1, 9) // to one that does not exist
+	s.Move([]byte("c"), 1, 0)    // to no lease
+	s.Move([]byte("a"), 1, 1)    // to the same lease
+	s.Move([]byte("x"), 9, 3)    // from a lease that no longer exists
+	s.Move([]byte("\xff"), 1, 9) // to a lease that does not exist
 	if got := keys(1); !reflect.DeepEqual(got, []string{"a", "a\x00"}) {
 		t.Fatalf("lease 1 holds %q", got)
 	}
@@ -155,7 +155,7 @@ func TestCheckpoint(t *testing.T) {
 	}
 }
 
-// sample is a store with leases of all sorts.
+// sample returns a store with a variety of leases.
 func sample(t testing.TB, n int, seed uint64) *Store {
 	s := NewStore(2)
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -179,7 +179,7 @@ func TestEncodeRestore(t *testing.T) {
 			t.Fatal("AppendTo overwrote what was there")
 		}
 		enc = enc[6:]
-		got := sample(t, 3, 99) // what was there must be gone
+		got := sample(t, 3, 99) // Restore must discard these contents
 		if err := got.Restore(enc); err != nil {
 			t.Fatal(err)
 		}

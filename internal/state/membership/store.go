@@ -31,7 +31,7 @@ type Change struct {
 	IsPromote bool `json:"isPromote,omitempty"`
 }
 
-// Downgrade is a downgrade in progress. Target is empty if there is none.
+// Downgrade describes a downgrade in progress. Target is empty if no downgrade is in progress.
 type Downgrade struct {
 	Enabled bool   `json:"enabled"`
 	Target  string `json:"target-version"`
@@ -58,7 +58,7 @@ func NewStore(maxLearners int) *Store {
 	}
 }
 
-// Like returns an empty store with the same limit.
+// Like returns an empty store with the same limit on learners.
 func (s *Store) Like() *Store { return NewStore(s.maxLearners) }
 
 // Validate checks a configuration change during apply, and returns its context. It rejects the change
@@ -180,7 +180,7 @@ func (s *Store) SetAttributes(id base.MemberID, name string, clientURLs []string
 	return true
 }
 
-// SetVersion records the cluster version ("3.7.0") and returns the former one.
+// SetVersion records the cluster version, such as "3.7.0", and returns the previous version.
 func (s *Store) SetVersion(v string) (old string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -188,14 +188,14 @@ func (s *Store) SetVersion(v string) (old string) {
 	return old
 }
 
-// SetDowngrade records a downgrade job or its end.
+// SetDowngrade records the start or the end of a downgrade job.
 func (s *Store) SetDowngrade(d Downgrade) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.down = d
 }
 
-// Version returns the cluster version, empty until it is decided.
+// Version returns the cluster version, or "" if it has not been decided yet.
 func (s *Store) Version() string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -209,7 +209,7 @@ func (s *Store) DowngradeJob() Downgrade {
 	return s.down
 }
 
-// Get returns a member.
+// Get returns the member with the given ID and reports whether it exists.
 func (s *Store) Get(id base.MemberID) (Member, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -224,7 +224,7 @@ func (s *Store) IsRemoved(id base.MemberID) bool {
 	return s.removed[id]
 }
 
-// Removed returns the IDs of removed members, ascending.
+// Removed returns the IDs of removed members in ascending order.
 func (s *Store) Removed() []base.MemberID {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -249,7 +249,7 @@ func (s *Store) Voters() []Member {
 	return slices.DeleteFunc(s.All(), func(m Member) bool { return m.IsLearner })
 }
 
-// Quorum returns how many of n voters are a majority.
+// Quorum returns the number of votes that make up a majority of n voters.
 func Quorum(n int) int { return n/2 + 1 }
 
 // Describe returns a member's name and ID for logs and errors.
@@ -260,9 +260,9 @@ func (s *Store) Describe(id base.MemberID) string {
 	return id.String()
 }
 
-// Follow corrects the membership to match raft's configuration, and logs the changes. Members that
-// conf does not have are removed. A member that only conf has is an error, because its URLs are not
-// known.
+// Follow corrects the membership to match raft's configuration, and logs the changes. Members that are
+// missing from conf are removed. It is an error if conf contains a member that the store does not, because
+// the URLs of that member are unknown.
 func (s *Store) Follow(conf *pb.ConfState, lg *zap.Logger) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -330,7 +330,7 @@ func (s *Store) AppendTo(dst []byte) ([]byte, error) {
 	return append(dst, b...), err
 }
 
-// Restore replaces the content of the store by a section written by AppendTo.
+// Restore replaces the contents of the store with a section written by AppendTo.
 func (s *Store) Restore(b []byte) error {
 	var sec section
 	if err := json.Unmarshal(b, &sec); err != nil {

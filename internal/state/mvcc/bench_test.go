@@ -11,8 +11,8 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// filled returns a member on the real disk with n keys of 40 bytes and values of 64, each
-// written once.
+// filled returns a member on the real disk that has n keys, each written once. Keys are 40 bytes long and
+// values are 64 bytes long.
 func filled(b testing.TB, n int) *member {
 	return filledWith(b, n, revlog.Options{})
 }
@@ -42,7 +42,7 @@ func pods(from, to string) base.KeyRange {
 	return base.KeyRange{Key: []byte("/registry/pods/" + from), End: []byte("/registry/pods/" + to)}
 }
 
-// BenchmarkPut overwrites keys of a store of 100k, in batches of 100 puts.
+// BenchmarkPut overwrites keys in a store of 100,000 keys, in batches of 100 puts.
 func BenchmarkPut(b *testing.B) {
 	const keys = 100_000
 	m := filled(b, keys)
@@ -68,8 +68,8 @@ func BenchmarkPut(b *testing.B) {
 	m.Publish()
 }
 
-// BenchmarkDeleteRange deletes 300,000 keys at once, with everything that blocks the applier
-// until the publish.
+// BenchmarkDeleteRange deletes 300,000 keys at once. It includes all the work that blocks the applier
+// until the batch is published.
 func BenchmarkDeleteRange(b *testing.B) {
 	for b.Loop() {
 		b.StopTimer()
@@ -144,7 +144,7 @@ func BenchmarkOpen(b *testing.B) {
 	}
 }
 
-// BenchmarkCompactStep measures one visited record, if every record supersedes another.
+// BenchmarkCompactStep measures the cost of visiting one record when every record supersedes another.
 func BenchmarkCompactStep(b *testing.B) {
 	m := filled(b, 100_000)
 	m.Store.cfg.HashMaxBytes = 1

@@ -14,9 +14,9 @@ import (
 	"keelson/internal/state/mvcc/keyindex"
 )
 
-// The index is built by a merge sort. A run has the versions of consecutive revisions in key
-// order, encoded like the blocks of an index file. That file is the oldest run. The others are
-// in memory, see readRuns. The key space is split into parts, which are merged in parallel.
+// The index is built with a merge sort. A run holds the versions from consecutive revisions in key
+// order, encoded like the blocks of an index file. The index file itself is the oldest run, and the other
+// runs are in memory; see readRuns. The key space is split into parts, which are merged in parallel.
 //
 //	runs      file, run 1, run 2, ...
 //	parts     [a..g) [g..m) [m..)    each merges its keys of all runs into leaves
@@ -26,12 +26,12 @@ const (
 	// partsPerProc is greater than one to balance the load, because parts differ in size.
 	partsPerProc = 4
 	maxParts     = 64
-	// minPartKeys is the minimum number of keys of a part.
+	// minPartKeys is the minimum number of keys in a part.
 	minPartKeys = 4096
 )
 
-// buildIndex merges runs into a tree. wanted is the expected total number of live versions. An
-// error means that the index file among the runs is damaged or does not match the log.
+// buildIndex merges runs into a tree. The wanted argument is the expected total number of live versions. An
+// error means that the index file, which is one of the runs, is damaged or does not match the log.
 func buildIndex(runs []*indexFile, wanted int64) (*keyindex.Tree, error) {
 	bounds := slices.Concat([][]byte{nil}, pivots(runs), [][]byte{nil})
 	loaders := make([]*keyindex.Loader, len(bounds)-1)
@@ -79,8 +79,8 @@ func pivots(runs []*indexFile) (all [][]byte) {
 	return all
 }
 
-// mergeRuns adds the keys in [lo, hi) of all runs to a loader, and returns the number of their
-// versions. nil is no bound.
+// mergeRuns adds the keys in [lo, hi) from all runs to the loader, and returns the number of versions
+// added. A nil lo or hi leaves that side unbounded.
 func mergeRuns(loader *keyindex.Loader, runs []*indexFile, lo, hi []byte) (versions int64, err error) {
 	var h runHeap
 	for _, x := range runs {
@@ -112,7 +112,7 @@ func mergeRuns(loader *keyindex.Loader, runs []*indexFile, lo, hi []byte) (versi
 	return versions, err
 }
 
-// runHeap is a heap.Interface of readers, by key and then by revision.
+// runHeap implements heap.Interface for readers, ordered by key and then by revision.
 type runHeap []*indexReader
 
 // hasNewer reports whether another run is positioned at the same key as the top of the heap.

@@ -7,7 +7,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// Changes yields the records starting at main revision from, in revision order, until yield returns
+// Changes yields the records in revision order, starting at the given main revision, until yield returns
 // false. This includes compacted records that are still in the log; see revlog.Log.Hold. A record is
 // valid only until yield returns.
 func (v *View) Changes(from int64, yield func(r revlog.Record) bool) error {

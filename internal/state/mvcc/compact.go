@@ -8,51 +8,52 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// compaction is the physical part of compactions. docs/internals/flow-compaction.md draws the whole path.
+// compaction holds the state of physical compaction. For a diagram of the whole process, see
+// docs/internals/flow-compaction.md.
 //
-// A compaction at C keeps everything above C. At or below C it keeps the newest version of each
-// key, if that is a put, or a tombstone made at exactly C.
+// A compaction at revision C keeps everything above C. At or below C, it keeps the newest version of each
+// key, provided that this version is a put or a tombstone written at exactly C.
 //
-// Let C0 be the previous compaction. A version that must be removed was superseded by a newer
-// one at or below C. If that one were at or below C0, C0 would have removed the version. So it
-// is enough to visit the records in [C0, C], in revision order and without their values
-// (revlog.MetaWalk). Each one removes its predecessors, and itself if it is a tombstone below
-// C. C0 is included because of the tombstones kept at exactly C0.
+// Let C0 be the revision of the previous compaction. A version that must be removed was superseded by a
+// newer version at or below C. If the newer version were at or below C0, the previous compaction would
+// already have removed the older version. It is therefore enough to visit the records in [C0, C], in revision
+// order and without their values (revlog.MetaWalk). Visiting a record removes its predecessors, and also the
+// record itself if it is a tombstone below C. C0 is included because of the tombstones kept at exactly C0.
 //
 // Two simpler designs were rejected. A walk over the whole index, as in etcd, costs the same
 // for ten changed keys as for ten million. Compacting a key at C as soon as one of its records
-// is visited would block the applier for a key with a million versions; visited one by one, a
-// record removes hardly more than one other.
+// is visited would block the applier if the key had a million versions. When records are visited one
+// by one, each visit rarely removes more than one other record.
 //
 // # Dead records
 //
-// Every version that the index drops is marked dead in the log. The log's manifest has these
-// marks, so Open finds exactly the versions that the index had at the checkpoint, in whatever
-// order Reclaim removes the dead ones from disk. A rule instead of marks would be wrong: if the
-// last tombstone of a key were reclaimed before the puts below it, the key would come back.
+// Every version that the index drops is marked dead in the log. The log's manifest stores these
+// marks, so Open finds exactly the versions that the index had at the checkpoint, regardless of the order
+// in which Reclaim removes dead records from disk. Using a rule instead of marks would be wrong: if the
+// last tombstone of a key were reclaimed before the puts that precede it, the key would reappear.
 //
-// So an unfinished compaction can start again after a restart. The dead versions of a key are
-// older than all others: visiting a record twice, or missing one that was reclaimed, changes
-// nothing.
+// An unfinished compaction can therefore start over after a restart. The dead versions of a key are
+// older than all of its other versions, so it is harmless to visit a record twice or to miss a record
+// that has been reclaimed.
 type compaction struct {
-	queue   []scheduled // accepted and not finished, ascending; the first is in progress
-	started bool        // the first of the queue is in progress
+	queue   []scheduled // accepted but unfinished compactions, in ascending order; the first is in progress
+	started bool        // whether work on queue[0] has begun
 	walk    *revlog.MetaWalk
-	// seen and died count the records of the current compaction.
+	// seen and died count the records that the current compaction has visited and removed, respectively.
 	seen, died int64
-	removed    int64 // by all compactions
+	removed    int64 // records removed by all compactions
 }
 
 // scheduled is an accepted compaction whose physical part is not finished.
 type scheduled struct {
 	at   int64
 	prev int64 // the previous compaction, or NeverCompacted
-	hash bool  // compute its hash: all records it covers still exist
+	hash bool  // whether to compute the hash, which requires that all records it covers still exist
 }
 
-// Compact makes revisions below rev unreadable from the next Publish on. CompactStep removes
-// them later. The error is errs.ErrCompacted unless rev is above the last compaction (a first
-// one at 0 is accepted), and errs.ErrFutureRev if rev is above the current revision.
+// Compact makes revisions below rev unreadable, starting with the next Publish. CompactStep removes
+// them later. Compact returns errs.ErrCompacted unless rev is above the last compaction (a first
+// compaction at revision 0 is accepted), and errs.ErrFutureRev if rev is above the current revision.
 func (s *Store) Compact(rev int64) error {
 	s.mustBeBetweenTxs("Compact")
 	if rev <= s.compactRev {
@@ -82,10 +83,9 @@ func (s *Store) RemovedByCompaction() int64 { return s.compaction.removed }
 // NeverCompacted. Only the applier may call it.
 func (s *Store) FinishedCompaction() int64 { return s.finished }
 
-// CompactStep does a part of the physical work: it visits at most maxRecords records, about a
-// microsecond each. more reports whether there is work left. The applier calls it between
-// batches, after Publish. An error is a storage error (*revlog.CorruptError); the compaction
-// stays unfinished.
+// CompactStep does part of the physical work of a compaction and reports whether any work is left. It visits
+// at most maxRecords records, which take about a microsecond each. The applier calls it between batches, after
+// Publish. Any error is a storage error (*revlog.CorruptError) and leaves the compaction unfinished.
 func (s *Store) CompactStep(maxRecords int) (more bool, err error) {
 	s.mustBeBetweenBatches("CompactStep")
 	if s.dirty {
@@ -108,7 +108,7 @@ func (s *Store) CompactStep(maxRecords int) (more bool, err error) {
 	return len(c.queue) > 0, nil
 }
 
-// beginCompaction starts the walk, and the hash of the state before the first removal.
+// beginCompaction starts the walk, and starts hashing the state as it is before any record is removed.
 func (s *Store) beginCompaction() {
 	c := &s.compaction
 	job := c.queue[0]
@@ -124,8 +124,8 @@ func (s *Store) beginCompaction() {
 // are cheap because they need no index lookup.
 const firstsPerRecord = 16
 
-// compactSlice visits the next records and compacts their keys at revision at. The walk reads
-// the published view while the tree changes. Versions that are removed already are ignored, see
+// compactSlice visits the next records and compacts their keys at the given revision. The walk reads
+// the published view while the tree changes. Versions that have already been removed are ignored; see
 // Tree.Compact.
 func (s *Store) compactSlice(at int64, maxRecords int) (done bool, err error) {
 	c := &s.compaction
@@ -143,8 +143,8 @@ func (s *Store) compactSlice(at int64, maxRecords int) (done bool, err error) {
 	return done, err
 }
 
-// compactBelow removes the versions that the record superseded, and the record itself if it is
-// a tombstone below at. For the index both are a compaction of one key at a lower revision.
+// compactBelow removes the versions that the record superseded, and the record itself if it is a tombstone
+// below the compaction revision. To the index, both cases are a compaction of one key at a lower revision.
 func (s *Store) compactBelow(m *revlog.Meta, at int64) {
 	upTo := m.Rev.Main
 	if m.Tombstone && upTo < at {

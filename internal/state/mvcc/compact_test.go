@@ -68,8 +68,8 @@ func TestViewSurvivesCompaction(t *testing.T) {
 	}
 }
 
-// TestCompactionsQueue checks that a compaction accepted during another waits for it, and that both
-// are hashed.
+// TestCompactionsQueue checks that a compaction that is accepted while another is running waits for its
+// turn, and that both compactions are hashed.
 func TestCompactionsQueue(t *testing.T) {
 	m := newMember(t)
 	for i := range 20 {

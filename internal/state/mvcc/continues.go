@@ -19,16 +19,16 @@ func (e *HistoryError) Error() string {
 	return fmt.Sprintf("the two histories differ at revision %d", e.Revision)
 }
 
-// CheckContinues returns a *HistoryError if v cannot be a later state of the same store as earlier.
-// It compares only the oldest records of v, and compaction may have removed all evidence, so a nil
-// result does not prove that the views share a history. Damaged records in earlier are skipped.
+// CheckContinues returns a *HistoryError if v cannot be a later state of the store that the earlier view came
+// from. It compares only the oldest records of v, and compaction may have removed all evidence, so a nil
+// result does not prove that the views share a history. Damaged records in the earlier view are skipped.
 func (v *View) CheckContinues(earlier *View) error {
 	var mismatch error
 	left := continuationSample
 	err := v.Records(func(r revlog.Record) bool {
 		switch {
 		case r.Tombstone || r.Create > earlier.rev:
-			// earlier knows nothing about this record.
+			// The earlier view knows nothing about this record.
 		case r.Create == 0:
 			// This is not a key, but the placeholder with which a restore or a recovery raises the revision.
 		case r.Rev.Main > earlier.rev:
@@ -38,7 +38,7 @@ func (v *View) CheckContinues(earlier *View) error {
 				mismatch = &HistoryError{r.Create}
 			}
 		case r.Rev.Main > earlier.compactRev || v.compactRev >= earlier.compactRev:
-			// earlier has not compacted anything that v still has.
+			// The earlier view has not compacted anything that v still has.
 			kv, _, err := LocalView{earlier}.KVAt(r.Rev)
 			if err == nil && !bytes.Equal(kv, r.KV) {
 				mismatch = &HistoryError{r.Rev.Main}

@@ -33,7 +33,7 @@ func viewAfter(t *testing.T, steps string) *View {
 func TestCheckContinues(t *testing.T) {
 	for _, c := range []struct {
 		name, earlier, later string
-		differsAt            int64 // 0 if later may continue earlier
+		differsAt            int64 // 0 if the later view can be a continuation of the earlier view
 	}{
 		{"the same writes", "a=1 b=1", "a=1 b=1", 0},
 		{"an empty earlier store", "", "a=1 b=1", 0},

@@ -17,7 +17,7 @@ import (
 // This file simulates the store's surroundings for TestModel: checkpoints, reclaims and power
 // failures, which may overlap.
 
-// saved is a checkpoint on disk and the state that opening it must restore.
+// saved holds a checkpoint on disk, along with the state that opening the checkpoint must restore.
 type saved struct {
 	checkpoint
 	model model
@@ -31,7 +31,7 @@ func (p *player) meanwhile() {
 	}
 }
 
-// save takes a checkpoint like the server. Nothing else waits for the disk.
+// save takes a checkpoint in the same way as the server. No other operation waits for the disk.
 func (p *player) save() {
 	if p.saving {
 		return
@@ -98,8 +98,8 @@ func (p *player) reclaim() {
 	p.save()
 }
 
-// crashSome restarts from a checkpoint, usually the newest. The index must match the
-// checkpoint. The model replaces the raft log: it repeats the later changes.
+// crashSome restarts from a checkpoint, usually the newest. The index must match the checkpoint.
+// The model stands in for the raft log by replaying the later changes.
 func (p *player) crashSome() {
 	i := len(p.saved) - 1
 	if p.rnd.IntN(4) == 0 {
@@ -118,7 +118,7 @@ func (p *player) crashSome() {
 	}
 }
 
-// end finishes all background work: then the disk must have exactly the retained records,
+// end finishes all background work and checks that the disk holds exactly the retained records, both
 // before and after a restart.
 func (p *player) end() {
 	p.finish(7)
@@ -181,9 +181,9 @@ func (p *player) checkRetained() {
 	}
 }
 
-// deletedKey returns a member with a key whose put and whose delete are in segments that are
-// rewritten at different times: the put next to many live records, the delete next to many dead
-// ones.
+// deletedKey returns a member with a deleted key whose put and delete are in segments that are
+// rewritten at different times. The put is next to many live records, and the delete is next to many dead
+// records.
 func deletedKey(t *testing.T) *member {
 	t.Helper()
 	m := newMember(t)
@@ -205,7 +205,7 @@ func deletedKey(t *testing.T) *member {
 	return m
 }
 
-// mustBeGone checks that the key of deletedKey is deleted and the others exist.
+// mustBeGone checks that the key that deletedKey deleted is still gone, and that the other keys exist.
 func mustBeGone(t *testing.T, m *member, when string) {
 	t.Helper()
 	v := m.View()
@@ -288,7 +288,7 @@ func TestChurnLeavesNothing(t *testing.T) {
 var orderLength = flag.Int("mvcc.order", 4, "length of the orders TestEveryInterleaving tries; 5 takes 20 seconds")
 
 // TestEveryInterleaving deletes a key, compacts, and tries every order of the following steps.
-// From whichever checkpoint the member restarts, the key stays deleted and the others exist.
+// No matter which checkpoint the member restarts from, the key must stay deleted and the other keys must exist.
 func TestEveryInterleaving(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")

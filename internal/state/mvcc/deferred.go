@@ -7,14 +7,14 @@ import "context"
 // regardless of the size of the result.
 type DeferredRange struct {
 	o    RangeOptions
-	from reader // without a log
-	// For a single key the entry is stored instead of the index: keeping the index would make
-	// the following changes copy nodes.
+	from reader // its log field is not set
+	// For a single key we store the entry instead of the index, because keeping the index would force
+	// subsequent changes to copy nodes.
 	single, found bool
 	entry         Entry
 }
 
-// DeferRange returns the range on the current state of the transaction. Read it from a View
+// DeferRange returns a deferred range over the transaction's current state. It must be read from a View
 // that was published after the transaction and before the next CompactStep.
 func (tx *Tx) DeferRange(o RangeOptions) *DeferredRange {
 	r := tx.reader()
@@ -28,15 +28,15 @@ func (tx *Tx) DeferRange(o RangeOptions) *DeferredRange {
 	return l
 }
 
-// DeferRange returns the range on this state. Read it from the same View.
+// DeferRange returns a deferred range over the state of v. It must be read from the same View.
 func (v *View) DeferRange(o RangeOptions) *DeferredRange {
 	return &DeferredRange{o: o, from: reader{root: v.root, rev: v.rev, compactRev: v.compactRev}}
 }
 
-// IsSingle reports whether the result has one pair at most.
+// IsSingle reports whether the result has at most one key-value pair.
 func (l *DeferredRange) IsSingle() bool { return l.single }
 
-// Extent returns the options of the range and its MaxKeys. It costs O(log n).
+// Extent returns the options of the range and the result of MaxKeys for those options. It costs O(log n).
 func (l *DeferredRange) Extent() (o RangeOptions, keys int) {
 	if l.single {
 		return l.o, 1

@@ -11,7 +11,7 @@ import (
 // entries it increases by the same amount on all members. Only the applier may call it.
 //
 // It is a sum rather than a hash chain, so the difference between two members' digests stays constant
-// as long as they apply the same changes. That shows which members agree.
+// as long as they apply the same changes. Comparing these differences shows which members agree.
 func (s *Store) Digest() uint64 { return s.digest }
 
 // digestOf hashes the revision and payload of a record. It omits Meta.Prev, which is unknown to members

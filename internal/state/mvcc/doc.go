@@ -3,7 +3,7 @@
 //
 // It combines two packages and adds the rules of the v3 API. The revision log (package revlog)
 // stores the values by revision, on disk. The key index (package mvcc/keyindex) maps each key
-// to its revisions, in memory. So a Put, a Delete, a count and a compare never read the disk.
+// to its revisions, in memory. As a result, puts, deletes, counts and compares never read the disk.
 //
 //	        Begin .. Put/Delete/Range .. End   (many per batch)
 //	applier ------------------------------------------------> Publish
@@ -18,10 +18,10 @@
 // One applier goroutine calls Begin, the methods of Tx, Publish, Compact, CompactStep, Capture
 // and Replace. All other functions may be called from any goroutine. Store.View takes no lock.
 //
-// A View is immutable: it has all changes of some batch and none of the next. Later compactions
-// do not change its results. It keeps the files and index nodes that it needs. Bytes returned
-// by a View are valid until its Release, those that it yields until yield returns. Bytes of an
-// Event from Publish are on the heap and never change.
+// A View is immutable: it has all changes up to some batch and none from the next batch. Later compactions
+// do not change its results, because it retains the files and index nodes that it needs. Bytes returned
+// by a View are valid until the View is released, and bytes that it yields are valid until yield returns.
+// The bytes of an Event returned by Publish are on the heap and never change.
 //
 // Results depend only on the sequence of calls, not on time, the progress of a compaction, or
 // reclaimed space: members that applied the same commands return the same results and hashes.
@@ -40,7 +40,7 @@
 //
 // # Bytes on disk
 //
-// A record's payload in revlog is a marshaled mvccpb.KeyValue, the same bytes as in etcd; for
-// a delete it has only the key. The cached compaction hashes are a checkpoint section, see
+// A record's payload in revlog is a marshaled mvccpb.KeyValue, byte for byte the same as in etcd. The payload
+// of a delete contains only the key. The cached compaction hashes are stored in a checkpoint section; see
 // hashcache.go. The index file is described in docs/reference/format/index.md.
 package mvcc

@@ -19,7 +19,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// member is a store on a simulated disk with its checkpoints and restarts.
+// member is a store on a simulated disk, with support for checkpoints and restarts.
 type member struct {
 	t    testing.TB
 	opts revlog.Options
@@ -28,7 +28,7 @@ type member struct {
 	*Store
 }
 
-// newMember has small segments and tails, so that a few hundred records fill several of them.
+// newMember returns a member with small segments and tails, so that a few hundred records fill several of them.
 func newMember(t testing.TB) *member {
 	return newMemberOpts(t, revlog.Options{FS: memfs.NewMem(), SegmentBytes: 4 << 10, TailBytes: 512})
 }
@@ -117,7 +117,7 @@ func (m *member) restart(c checkpoint) {
 	m.start(c)
 }
 
-// crash cuts the power and opens the member from a checkpoint on what is left of the disk.
+// crash simulates a power failure and reopens the member from a checkpoint, using the data that survived on disk.
 func (m *member) crash(c checkpoint, seed uint64) {
 	m.t.Helper()
 	disk := m.opts.FS.(*memfs.Mem).Crash(memfs.CrashRandom, seed)
@@ -170,7 +170,7 @@ func (m *member) del(key string) bool {
 	return ok
 }
 
-// compact runs a compaction to its end, including its hash.
+// compact runs a compaction to completion, including computing its hash.
 func (m *member) compact(rev int64) {
 	m.t.Helper()
 	if err := m.Compact(rev); err != nil {

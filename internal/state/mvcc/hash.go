@@ -13,17 +13,17 @@ import (
 // KVHash is a hash of the key space.
 type KVHash struct {
 	Hash uint32
-	// CompactRev is the compaction at the time of the hash, or NeverCompacted. Only hashes with
-	// equal CompactRev are comparable.
+	// CompactRev is the compact revision at the time of hashing, or NeverCompacted. Two hashes are
+	// only comparable if they have the same CompactRev.
 	CompactRev int64
 	// Revision is the last revision that the hash covers.
 	Revision int64
 }
 
-// castagnoli is the polynomial of all hashes. It must never change.
+// castagnoli is the CRC table used for all hashes. Its polynomial must never change.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hashSeed is the name of etcd's bucket, with which every hash starts.
+// hashSeed is the name of etcd's key bucket. Every hash starts by hashing this name.
 const hashSeed = "key"
 
 // HashKV implements the HashKV request. It returns the hash up to rev, where 0 means the current
@@ -50,8 +50,8 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (h KVHash, currentRev int
 	return h, v.rev, err
 }
 
-// A long read yields the CPU after every yieldBytes, which take about 0.1 ms. Each record is charged
-// recordBytes in addition to its size.
+// A long read yields the CPU each time it has read yieldBytes bytes, which takes about 0.1 ms. Each record
+// counts as recordBytes plus its actual size.
 const (
 	yieldBytes  = 256 << 10
 	recordBytes = 1 << 10
@@ -60,10 +60,10 @@ const (
 // longRead tracks the progress of a read of many records. The zero value is ready to use.
 type longRead struct {
 	yielder clock.Yielder
-	bytes   int // since the last yield
+	bytes   int // bytes read since the last yield
 }
 
-// step counts a record. Periodically it yields the CPU and, if ctx is done, returns the cause.
+// step accounts for one record. It periodically yields the CPU and, if ctx is done, returns the context's cause.
 func (l *longRead) step(ctx context.Context, bytes int) error {
 	l.bytes += recordBytes + bytes
 	if l.bytes < yieldBytes {
@@ -83,10 +83,10 @@ type hashPlan struct {
 	keepsNone bool
 }
 
-// hashKV computes the hash that etcd computes over its "key" bucket: all changes above
-// compactRev, and at or below it only versions that are live at rev. A tombstone at exactly
-// compactRev never counts, because etcd's releases differ in keeping it. p.compactRev may be
-// below the view's own, but not above: the view must still have all records of the plan.
+// hashKV computes the hash that etcd computes over its "key" bucket. The hash covers all changes above
+// p.compactRev and, at or below p.compactRev, only the versions that are live at p.rev. A tombstone at exactly
+// p.compactRev never counts, because some etcd releases keep it and others do not. p.compactRev may be below
+// the view's compact revision, but not above it: the view must still have all records that the plan covers.
 func (v *View) hashKV(ctx context.Context, p hashPlan) (KVHash, error) {
 	h := bucketHash{crc: crc32.Checksum([]byte(hashSeed), castagnoli)}
 	var stopped error
@@ -111,8 +111,8 @@ func (v *View) hashKV(ctx context.Context, p hashPlan) (KVHash, error) {
 	return KVHash{Hash: h.crc, CompactRev: p.compactRev, Revision: p.rev}, nil
 }
 
-// hashes reports whether a record at or below the plan's compaction counts. It asks the index,
-// because the record may be dead and not reclaimed yet.
+// hashes reports whether a record at or below the plan's compact revision is included in the hash. It
+// consults the index, because the record may be dead but not yet reclaimed.
 func (v *View) hashes(m *revlog.Meta, p hashPlan) bool {
 	at := p.rev
 	if p.keepsNone {
@@ -135,16 +135,15 @@ func (v *View) noneLiveAt(rev int64) bool {
 	return none
 }
 
-// compactionHash computes the hash that a compaction leaves in the cache. A compaction also
-// keeps tombstones made at its revision. So keepsNone is never true: every revision changed a
-// key, which is then live or has such a tombstone.
+// compactionHash computes the hash that a compaction stores in the cache. A compaction also keeps the
+// tombstones written at its revision, so the plan's keepsNone field is never true: every revision changed a
+// key, and that key is either live or has such a tombstone.
 func (v *View) compactionHash(ctx context.Context, c scheduled) (KVHash, error) {
 	return v.hashKV(ctx, hashPlan{rev: c.at, compactRev: c.prev})
 }
 
-// Hash implements etcd's Hash request for the bucket "key" as etcd would have it after the last
-// compaction. etcd also hashes its other buckets, so members agree with each other, not with
-// etcd.
+// Hash implements etcd's Hash request. It hashes the "key" bucket as etcd would have it after the last
+// compaction. etcd also hashes its other buckets, so Keelson members agree with each other but not with etcd.
 func (s *Store) Hash(ctx context.Context) (hash uint32, revision int64, err error) {
 	v := s.View()
 	defer v.Release()

@@ -12,7 +12,7 @@ import (
 	"keelson/internal/base"
 )
 
-// pickKey is the key sequence of etcd's golden hashes.
+// pickKey reproduces the sequence of keys used for etcd's golden hashes.
 func pickKey(i int64) string {
 	switch {
 	case i%142 == 30:
@@ -146,7 +146,7 @@ func TestHashesBounded(t *testing.T) {
 	m := newMember(t)
 	m.put("a", "1")
 	m.hashes.Load().mu.Lock()
-	m.hashes.Load().mu.busy = true // as if one were being computed
+	m.hashes.Load().mu.busy = true // as if a hash were being computed
 	m.hashes.Load().mu.Unlock()
 	v := m.View()
 	defer v.Release()
@@ -168,7 +168,7 @@ func TestHashesBounded(t *testing.T) {
 }
 
 // TestHashAwaited checks that a request that arrives during the computation gets the hash relative to
-// the previous compaction, not to the one that has just finished.
+// the previous compaction, not to the compaction that has just finished.
 func TestHashAwaited(t *testing.T) {
 	m := newMember(t)
 	m.put("a", "1")
@@ -179,7 +179,8 @@ func TestHashAwaited(t *testing.T) {
 	m.hashes.Load().mu.Lock()
 	m.hashes.Load().mu.busy, m.hashes.Load().mu.running = true, slow
 	m.hashes.Load().mu.Unlock()
-	m.hashes.Load().submit(m.View(), scheduled{at: 2, prev: NeverCompacted, hash: true}) // waits for that one
+	// This job waits for the preceding job.
+	m.hashes.Load().submit(m.View(), scheduled{at: 2, prev: NeverCompacted, hash: true})
 
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

@@ -35,14 +35,14 @@ type hashCache struct {
 	}
 }
 
-// hashJob owns a reference to its view.
+// hashJob is a request to hash one compaction. It owns a reference to its view.
 type hashJob struct {
 	view  *View
 	c     scheduled
 	ended chan struct{} // closed when the job has ended, with or without a hash
 }
 
-// maxCachedHashes is etcd's number. The leader compares this many revisions.
+// maxCachedHashes is the number of hashes to keep, the same as in etcd. The leader compares this many revisions.
 const maxCachedHashes = 10
 
 func newHashCache(logger *zap.Logger, done []KVHash) *hashCache {
@@ -115,7 +115,7 @@ func (h *hashCache) submit(v *View, c scheduled) {
 	}
 }
 
-// run computes hashes until none is waiting.
+// run computes hashes until no job is waiting.
 func (h *hashCache) run(job *hashJob) {
 	defer h.idle.Done()
 	for job != nil {
@@ -176,8 +176,8 @@ func compareHash(h KVHash, rev int64) int {
 	return 0
 }
 
-// await returns the hash of the compaction at rev. It waits while that is being computed. Without
-// the wait HashKV would return another hash, under this compaction instead of the previous one.
+// await returns the hash of the compaction at rev, waiting for it if it is still being computed. Without the
+// wait, HashKV would return a different hash, relative to this compaction instead of the previous compaction.
 func (h *hashCache) await(ctx context.Context, rev int64) (KVHash, bool, error) {
 	for {
 		job := h.pending(rev)
@@ -193,7 +193,7 @@ func (h *hashCache) await(ctx context.Context, rev int64) (KVHash, bool, error) 
 	}
 }
 
-// pending returns the unfinished job for the compaction at rev, nil if there is none.
+// pending returns the unfinished job for the compaction at rev, or nil if there is none.
 func (h *hashCache) pending(rev int64) *hashJob {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -231,15 +231,15 @@ func (h *hashCache) close() {
 	h.idle.Wait()
 }
 
-// The checkpoint section has a version byte, and then for each hash
+// The checkpoint section consists of a version byte followed by one entry for each hash:
 //
 //	+----------+-------------+------+
 //	| revision | compact rev | hash |   little endian, ascending revisions
 //	|  8 bytes |   8 bytes   |  4   |
 //	+----------+-------------+------+
 //
-// The checkpoint's checksum covers it. An unknown version is an error: the checkpoint was
-// written by a newer release.
+// The section is covered by the checkpoint's checksum. An unknown version is an error, because it means
+// that the checkpoint was written by a newer release.
 const (
 	hashSectionVersion = 1
 	hashEntryBytes     = 20
@@ -261,7 +261,7 @@ func (h *hashCache) encode() []byte {
 	return b
 }
 
-// DecodeHashes decodes Position.HashCache: the hashes of compactions, by revision.
+// DecodeHashes decodes Position.HashCache and returns the compaction hashes in revision order.
 func DecodeHashes(b []byte) ([]KVHash, error) {
 	if len(b) == 0 {
 		return nil, nil

@@ -29,8 +29,8 @@ type recordReader interface {
 	Scan(from, to base.Revision, yield func(revlog.Record) bool) error
 }
 
-// Scan yields the changes with from <= main <= to in revision order, for watches. The error is
-// errs.ErrCompacted if from is below CompactRevision. An event is valid until yield returns.
+// Scan yields the changes whose main revision is in [from, to], in revision order. It is used by watches, and
+// returns errs.ErrCompacted if the range starts below CompactRevision. An event is valid until yield returns.
 func (v *View) Scan(from, to int64, yield func(base.Event) bool) error {
 	return v.scan(v.log, from, to, yield)
 }
@@ -44,8 +44,8 @@ func (v *View) scan(log recordReader, from, to int64, yield func(base.Event) boo
 		return nil
 	}
 	return log.Scan(base.Revision{Main: from}, base.Revision{Main: to + 1}, func(r revlog.Record) bool {
-		// At exactly the compact revision a version may be dead already: put and deleted in one
-		// transaction. It may be reclaimed at any time, so it is never returned.
+		// A version at exactly the compact revision may already be dead, if the key was put and deleted in one
+		// transaction. Such a version may be reclaimed at any time, so it is never returned.
 		if r.Rev.Main <= v.compactRev && !v.retains(&r.Meta) {
 			return true
 		}
@@ -60,9 +60,9 @@ func (v *View) scan(log recordReader, from, to int64, yield func(base.Event) boo
 }
 
 // shownPrev returns the revision to report as prev_kv for a change, which is the key's version at the
-// preceding revision. That is usually m.Prev, or none. The index is needed only if the key was
-// changed twice in one transaction, or if Prev is unknown because the record was imported (then
-// it equals Rev).
+// preceding revision. This is usually m.Prev, or zero if there is no such version. The index is only needed
+// if the key was changed twice in one transaction, or if m.Prev is unknown because the record was imported
+// (in which case m.Prev equals m.Rev).
 func shownPrev(m *revlog.Meta, root keyindex.Root, compactRev int64) base.Revision {
 	switch {
 	case !m.Tombstone && m.Create == m.Rev.Main:
@@ -79,9 +79,9 @@ func shownPrev(m *revlog.Meta, root keyindex.Root, compactRev int64) base.Revisi
 	return prev
 }
 
-// KVAt returns the payload of the put at rev, for Event.Prev. ok is false if the log does not
-// have the record. Compacted records may be reclaimed at any time. So rev must come from Scan
-// of this view, or be above CompactRevision.
+// KVAt returns the payload of the put at rev, typically an Event.Prev. The ok result is false if the log does
+// not have the record. Compacted records may be reclaimed at any time, so rev must either come from a Scan
+// of this view or be above CompactRevision.
 func (v *View) KVAt(rev base.Revision) (payload []byte, ok bool, err error) {
 	return kvAt(v.log, rev)
 }
@@ -115,8 +115,8 @@ func (v *View) Records(yield func(r revlog.Record) bool) error {
 	})
 }
 
-// retains reports whether the compaction at v.compactRev keeps a record at or below it: the
-// newest version of its key there, if it is a put or a tombstone at exactly that revision.
+// retains reports whether the compaction at v.compactRev keeps a record at or below that revision. The record
+// must be the newest version of its key as of v.compactRev, and be a put or a tombstone at exactly v.compactRev.
 func (v *View) retains(m *revlog.Meta) bool {
 	newest, tombstone, ok := v.root.At(m.Key, v.compactRev)
 	return ok && newest == m.Rev && (!tombstone || m.Rev.Main == v.compactRev)

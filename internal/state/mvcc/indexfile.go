@@ -28,13 +28,13 @@ const (
 	indexFooterBytes = 40
 
 	// indexBlockBytes is the size at which a block ends. A block is checked and decoded as a
-	// whole. The table is then a thousandth of the file.
+	// whole. With this size, the block table takes up about a thousandth of the file.
 	indexBlockBytes = 64 << 10
 	// minIndexEntry is the size of the smallest entry: flags, shared, suffix, main.
 	minIndexEntry = 4
 )
 
-// Flags of an entry. A field without its flag has the default.
+// These are the flags of an entry. A field whose flag is not set has its default value.
 const (
 	indexTombstone = 1 << iota
 	indexSub       // sub; default 0
@@ -50,7 +50,7 @@ type IndexInfo struct {
 	// Revision is the store's revision at the time of writing. Records above it are not in the
 	// file.
 	Revision int64
-	// CompactRev is the last compaction at that time; none was unfinished.
+	// CompactRev is the last compaction at the time of writing. No compaction was in progress then.
 	CompactRev int64
 	// Origin identifies the revision log; see revlog.Log.Origin.
 	Origin uint32
@@ -59,7 +59,7 @@ type IndexInfo struct {
 	Versions int64
 }
 
-// indexBlock is a row of the table.
+// indexBlock is a row of the block table.
 type indexBlock struct {
 	offset   int64
 	bytes    int64
@@ -75,7 +75,7 @@ type indexFile struct {
 	IndexInfo
 	file   vfs.File
 	blocks []indexBlock
-	// live selects the versions that readers yield; nil selects all.
+	// live selects the versions that readers yield. If it is nil, they yield all versions.
 	live func(base.Revision) bool
 }
 
@@ -109,7 +109,7 @@ func indexSum(header, table, footer []byte) uint32 {
 	return crc32.Update(sum, castagnoli, footer)
 }
 
-// openIndexFile opens a file and checks everything but the blocks.
+// openIndexFile opens an index file and validates everything except the blocks.
 func openIndexFile(fsys vfs.FS, name string) (*indexFile, error) {
 	f, err := fsys.Open(name)
 	if err != nil {

@@ -68,7 +68,7 @@ func churn(m *member, rnd *rand.Rand, changes, keys int) {
 	m.Publish()
 }
 
-// imageOf captures the index. It must succeed.
+// imageOf captures an image of the index, and fails the test if it cannot.
 func (m *member) imageOf() Image {
 	m.t.Helper()
 	m.Publish()
@@ -354,8 +354,8 @@ func TestIndexFileNotWritten(t *testing.T) {
 	check(err)
 }
 
-// FuzzIndexBlock decodes a block with valid checksums. What is accepted must be loadable, and
-// must be accepted again after it was encoded.
+// FuzzIndexBlock decodes a block with valid checksums. Any block that is accepted must be loadable, and
+// must be accepted again after being re-encoded.
 func FuzzIndexBlock(f *testing.F) {
 	tree := keyindex.New()
 	for i := range int64(20) {

@@ -15,13 +15,13 @@ import (
 	"keelson/internal/state/mvcc/keyindex"
 )
 
-// indexReader yields the entries of an index file in a range of keys. If next returns false,
-// err is the error, or nil at the end.
+// indexReader yields the entries of an index file within a range of keys. After the next method returns
+// false, the err field holds the error, or nil if the reader simply reached the end.
 type indexReader struct {
 	x        *indexFile
-	lo, hi   []byte // nil is no bound
+	lo, hi   []byte // nil means unbounded
 	block    int    // the next block
-	began    bool   // key is the last one of the previous block
+	began    bool   // whether the key field holds the last key of the previous block
 	buf      []byte // content of the current block
 	c        decode.Cursor
 	left     int64 // entries left in the block
@@ -43,7 +43,7 @@ func (x *indexFile) reader(lo, hi []byte) *indexReader {
 	return r
 }
 
-// next decodes the next entry. key and olds are valid until the following call.
+// next decodes the next entry. The key and olds fields are valid until the following call.
 func (r *indexReader) next() bool {
 	for {
 		if r.left == 0 {
@@ -158,8 +158,8 @@ func (r *indexReader) entry() bool {
 	return !c.Bad && main >= 1 && e.Mod.Sub <= math.MaxUint32
 }
 
-// ascends reports whether a key is above the previous one, with which it has shared bytes in
-// common. The first key of a block shares nothing, and was compared by nextBlock.
+// ascends reports whether a key sorts after the previous key. The shared argument is the length of their
+// common prefix. The first key of a block has no shared prefix, and nextBlock has already checked its order.
 func (r *indexReader) ascends(shared uint64, suffix []byte) bool {
 	if r.left == r.x.blocks[r.block-1].keys {
 		return shared == 0 && bytes.Equal(suffix, r.x.blocks[r.block-1].first)
@@ -194,7 +194,7 @@ func (r *indexReader) readOlds() bool {
 }
 
 // WalkIndexFile yields every entry of an index file in order, and returns the file's header and
-// footer. key and olds are valid until yield returns. An error from yield ends it.
+// footer. The key and olds slices are valid until yield returns. If yield returns an error, the walk stops.
 func WalkIndexFile(
 	fsys vfs.FS,
 	name string,

@@ -17,7 +17,7 @@ type Image struct {
 	info IndexInfo
 }
 
-// Image returns the index of the last Publish. ok is false while a compaction is unfinished,
+// Image returns the index as of the last Publish. It returns false while a compaction is unfinished,
 // because the file could not record which versions have been dropped so far. Only the applier may
 // call it, between batches.
 func (s *Store) Image() (im Image, ok bool) {
@@ -39,8 +39,8 @@ func (im Image) Origin() uint32 { return im.info.Origin }
 const indexPiece = 256 << 10
 
 // Write writes the image to a temporary file, syncs and renames it, and returns its length.
-// After each write it calls pace, which may block; an error from pace aborts the write. After any
-// error the previous file is unchanged. Write buffers only one piece and the block table. Any
+// After each write it calls the pace function, which may block and can abort the write by returning an error.
+// After any error the previous file is unchanged. Write buffers only one piece and the block table. Any
 // goroutine may call it.
 func (im Image) Write(fsys vfs.FS, name string, pace func(bytes int) error) (size int64, err error) {
 	f, err := fsys.Create(name + ".tmp")
@@ -59,8 +59,8 @@ type indexWriter struct {
 	file   vfs.File
 	pace   func(int) error
 	enc    blockEncoder
-	off    int64  // of buf in the file
-	buf    []byte // not written yet
+	off    int64  // file offset of buf
+	buf    []byte // data that has not been written yet
 	table  []byte
 	blocks int
 }
@@ -87,11 +87,11 @@ func (w *indexWriter) write(root keyindex.Root) (err error) {
 	return w.flush()
 }
 
-// blockEncoder encodes entries in key order. info counts the entries of the finished blocks.
+// blockEncoder encodes entries in key order. Its info field counts the entries in the finished blocks.
 type blockEncoder struct {
 	info  IndexInfo
-	block indexBlock // the current one
-	last  []byte     // its last key
+	block indexBlock // the current block
+	last  []byte     // the last key in the current block
 }
 
 // add appends an entry, and reports whether the block is full.
@@ -107,7 +107,7 @@ func (enc *blockEncoder) add(key []byte, olds []keyindex.Old, e Entry) bool {
 	return len(b.data) >= indexBlockBytes
 }
 
-// endBlock returns the current block and starts the next. Its data is valid until the next add.
+// endBlock returns the current block and starts a new block. The returned data is valid until the next call to add.
 func (enc *blockEncoder) endBlock() indexBlock {
 	b := enc.block
 	b.bytes, b.sum = int64(len(b.data)), crc32.Checksum(b.data, castagnoli)
@@ -117,9 +117,9 @@ func (enc *blockEncoder) endBlock() indexBlock {
 	return b
 }
 
-// appendIndexEntry appends the entry of a key that has shared bytes in common with the previous
-// key. The latest main revision is stored as a distance from the file's revision, and older revisions
-// as distances from the latest.
+// appendIndexEntry appends the entry for a key. The shared argument is the length of the prefix that the key
+// has in common with the previous key. The latest main revision is stored as a distance from the file's
+// revision, and older revisions are stored as distances from the latest revision.
 func appendIndexEntry(b []byte, rev int64, shared int, key []byte, olds []keyindex.Old, e Entry) []byte {
 	flagsAt := len(b)
 	b = append(b, 0)

@@ -6,8 +6,8 @@ type KeyVersion struct {
 	Deleted  bool
 }
 
-// KeyHistory returns up to limit versions of a key that can still be read, the newest first. It reads
-// no record.
+// KeyHistory returns up to limit versions of a key that can still be read, newest first. It does not read
+// any records.
 func (v *View) KeyHistory(key []byte, limit int) []KeyVersion {
 	var all []KeyVersion
 	for at := v.Revision(); at >= v.CompactRevision() && len(all) < limit; {

@@ -10,7 +10,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// keyOf returns the key of a payload. It is field 1 and comes first; an empty key is omitted.
+// keyOf returns the key of a payload. The key is field 1 and comes first, but is omitted if it is empty.
 func keyOf(payload []byte) []byte {
 	if len(payload) == 0 || payload[0] != keyTag {
 		return nil
@@ -24,10 +24,10 @@ func keyOf(payload []byte) []byte {
 	return payload[from:to:to]
 }
 
-// keyTag is KeyValue.key: field 1, length-delimited.
+// keyTag is the protobuf tag of KeyValue.key: field 1, length-delimited.
 const keyTag = 1<<3 | 2
 
-// parse decodes a payload. Its checksum was valid, so an error is a bug of the writer.
+// parse decodes a payload. The payload has passed its checksum, so an error indicates a bug in the writer.
 func parse(rev base.Revision, payload []byte) (kv wire.KeyValueView, err error) {
 	if err := kv.UnmarshalWire(payload); err != nil {
 		return kv, fmt.Errorf("mvcc: the record at revision %v is not a valid KeyValue: %w", rev, err)

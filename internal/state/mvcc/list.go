@@ -8,9 +8,9 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// Listing is the result of a range whose records are not read yet. Their number and sizes are
-// known. The View must be held until the last one is read. Only one goroutine may use it, and
-// it can be read once.
+// Listing is the result of a range whose records have not been read yet, although their number and sizes are
+// known. The View must be held until the last record has been read. Only one goroutine may use a Listing, and
+// it can be read only once.
 //
 // Each record's location takes 8 bytes for as long as the response waits for its client, so a Listing
 // holds a limited number of locations (see listedAtOnce) and looks up the rest as they are needed.
@@ -21,13 +21,13 @@ type Listing struct {
 	Revision int64
 
 	bytes  int
-	made   [][]byte             // keys-only elements, already encoded; used instead of unread
+	made   [][]byte             // keys-only elements, already encoded; used instead of the unread field
 	unread revlog.PayloadReader // records still to be read
 	last   []byte               // the last located key, after which the next part starts
 	rest   *rest                // the elements after these; nil if there are none
 }
 
-// rest is the part of a list that is not located yet.
+// rest is the part of a list whose records have not been located yet.
 type rest struct {
 	r   *reader
 	o   RangeOptions
@@ -36,8 +36,8 @@ type rest struct {
 }
 
 const (
-	// listedAtOnce is how many elements are located at a time. For elements without values it
-	// is fewer if they take more than maxBuiltBytes bytes. A sorted list is located as a whole.
+	// listedAtOnce is how many elements are located at a time. Fewer keys-only elements are located if they
+	// would take more than maxBuiltBytes bytes. A sorted list is always located as a whole.
 	listedAtOnce  = 64 << 10
 	maxBuiltBytes = 1 << 20
 )
@@ -61,7 +61,7 @@ func (r *reader) MaxKeys(o RangeOptions) int64 {
 // Holds estimates how many bytes of memory a range's Listing retains until it is read. It costs
 // O(log n).
 func (r *reader) Holds(o RangeOptions) int64 {
-	const locationBytes, builtBytes = 8, 128 // of a location, and of an element without a value
+	const locationBytes, builtBytes = 8, 128 // sizes of a location and of a keys-only element
 	n, sorted := r.MaxKeys(o), o.Sorted()
 	if !sorted {
 		n = min(n, listedAtOnce)
@@ -123,7 +123,7 @@ func (t *rest) list(ctx context.Context) (*Listing, error) {
 	return l, err
 }
 
-// listed runs a collector and returns its result. With parts it may return only the first part.
+// listed runs a collector and returns its result. If the parts flag is set, it may return only the first part.
 func (r *reader) listed(
 	ctx context.Context,
 	o *RangeOptions,
@@ -162,8 +162,8 @@ func (l *Listing) Len() int {
 // Bytes returns the size of all elements in a response, see wire.Elements.
 func (l *Listing) Bytes() int { return l.bytes }
 
-// Next returns the next marshaled KeyValue. It is read-only, and valid until the next call or
-// the View's Release. Next must not be called after the last one.
+// Next returns the next marshaled KeyValue. The result is read-only, and valid until the next call or
+// until the View is released. Next must not be called after the last element has been returned.
 func (l *Listing) Next() ([]byte, error) {
 	if len(l.made) == 0 && l.unread.Len() == 0 {
 		if err := l.locateNext(); err != nil {

@@ -18,7 +18,7 @@ type model struct {
 	changes []change // in revision order
 	rev     int64
 	compact int64
-	hashes  []KVHash // of compactions, ascending
+	hashes  []KVHash // compaction hashes, in ascending order
 }
 
 // change is a put, or a delete (version 0).
@@ -80,7 +80,7 @@ func (m *model) put(rev base.Revision, key, value string, lease base.LeaseID) {
 	m.changes = append(m.changes, c)
 }
 
-// rangeOver implements Range with current as the current revision, step by step like etcd.
+// rangeOver implements Range for the given current revision, following the same steps as etcd.
 func (m *model) rangeOver(o RangeOptions, current int64) (RangeResult, error) {
 	rev := o.Revision
 	switch {
@@ -154,8 +154,8 @@ func (m *model) kept(c *change, rev int64) bool {
 	return newest.rev == c.rev && (!c.deleted() || c.rev.Main == rev)
 }
 
-// hash computes the hash after a finished compaction at compact, with the versions that etcd's
-// HashKV keeps, or with those of its compaction.
+// hash computes the hash after a finished compaction at the given revision. It covers either the versions
+// that etcd's HashKV keeps or the versions that etcd's compaction keeps.
 func (m *model) hash(rev, compact int64, ofCompaction bool) KVHash {
 	keep := map[base.Revision]bool{}
 	for _, c := range m.state(rev) {
@@ -201,7 +201,7 @@ func (m *model) hashKV(rev int64) (KVHash, error) {
 	return m.hash(rev, m.compact, false), nil
 }
 
-// events returns the events of a watch from revision from, with prev_kv.
+// events returns the events, including prev_kv, for a watch that starts at the given revision.
 func (m *model) events(from, to int64) (evs []string) {
 	for i := range m.changes {
 		c := &m.changes[i]

@@ -35,15 +35,15 @@ func Open(cfg Config, p Position) (*Store, error) {
 	s.dead = s.died
 	s.rev = max(p.Revision, p.CompactRev, p.Scheduled, last)
 	if p.Scheduled > p.CompactRev {
-		// Part of what the hash covers may be reclaimed already.
+		// Some of the records that the hash covers may already have been reclaimed.
 		s.schedule(scheduled{at: p.Scheduled, prev: p.CompactRev, hash: false})
 	}
 	s.installView()
 	return s, nil
 }
 
-// openIndex rebuilds the index. It returns the main revision of the last record it has read, 0
-// if there was none.
+// openIndex rebuilds the index. It returns the main revision of the last record that it read, or 0
+// if it read no records.
 func (s *Store) openIndex(p Position) (last int64, err error) {
 	if cfg := &s.cfg; cfg.IndexFile != "" {
 		last, err := s.loadIndex(p)
@@ -67,7 +67,7 @@ func (s *Store) openIndex(p Position) (last int64, err error) {
 	return last, err
 }
 
-// totals returns the last main revision of some runs, and the number of their versions.
+// totals returns the last main revision in the given runs and their total number of versions.
 func totals(runs []*indexFile) (last, versions int64) {
 	for _, x := range runs {
 		last, versions = x.Revision, versions+x.Versions
@@ -75,8 +75,8 @@ func totals(runs []*indexFile) (last, versions int64) {
 	return last, versions
 }
 
-// LoadedIndex returns the index file that Open has used, and how many records it has read in addition.
-// Both are zero if it used none.
+// LoadedIndex describes the index file that Open used, and returns how many additional records Open had to
+// read. Both results are zero if Open did not use an index file.
 func (s *Store) LoadedIndex() (file IndexInfo, lag int64) { return s.indexFile, s.indexLag }
 
 // dropIndexFile deletes a file that cannot be used, so that it is not tried again when the log

@@ -54,7 +54,7 @@ type player struct {
 	rnd   *rand.Rand
 	keys  int     // few keys: chains and empty states; many: ranges
 	saved []saved // checkpoints on disk, oldest first, at most two
-	// saving, reclaiming: a background goroutine is doing it.
+	// saving and reclaiming report whether a background goroutine is performing that operation.
 	saving, reclaiming bool
 }
 

@@ -28,15 +28,15 @@ const (
 // defaults.
 type RangeOptions struct {
 	base.KeyRange
-	// Limit is the maximum number of keys returned; <= 0 is no limit.
+	// Limit is the maximum number of keys to return. Zero or less means no limit.
 	Limit int64
-	// Revision to read at; <= 0 is the current one.
+	// Revision is the revision to read at. Zero or less means the current revision.
 	Revision   int64
 	SortOrder  int32
 	SortTarget int32
 	KeysOnly   bool
 	CountOnly  bool
-	// Inclusive bounds of mod and create revision; 0 is no bound.
+	// These are inclusive bounds on the mod and create revisions. Zero means no bound.
 	MinMod, MaxMod, MinCreate, MaxCreate int64
 }
 
@@ -58,8 +58,8 @@ type RangeResult struct {
 //
 //	index walk -> filters -> (sort) -> limit -> records
 //
-// It does no more work than the request needs. With a limit the walk ends at the first key
-// after it, because the count comes from the counted index. Filters and sorts by revision or
+// It does no more work than the request needs. With a limit, the walk ends at the first key past
+// the limit, because the count comes from the index's own key counts. Filters and sorts by revision or
 // version use index entries, so only returned records are read. At an older revision the walk
 // covers the whole range, and create revision and version are read from the records.
 //
@@ -143,7 +143,7 @@ func (c *collector) run(rev int64) (err error) {
 // shortWalk is the largest number of keys that are sorted or filtered without a slot in reader.walks.
 const shortWalk = 10_000
 
-// takeSlot waits for a slot of reader.walks, unless the collector has one. It may set c.err.
+// takeSlot waits for a slot in reader.walks, unless the collector already holds a slot. It may set c.err.
 func (c *collector) takeSlot() {
 	if c.hasSlot || c.r.walks == nil {
 		return
@@ -163,7 +163,7 @@ func (c *collector) releaseSlot() {
 	}
 }
 
-// runOne is like run for a single live key at the current revision, whose entry is e.
+// runOne is like the run method, for a single live key at the current revision whose entry is e.
 func (c *collector) runOne(e Entry) (err error) {
 	if c.plan, err = c.o.plan(); err != nil {
 		return err
@@ -188,16 +188,16 @@ func (o *RangeOptions) Filtered() bool { return o.filtersMod() || o.filtersCreat
 func (o *RangeOptions) filtersMod() bool    { return o.MinMod != 0 || o.MaxMod != 0 }
 func (o *RangeOptions) filtersCreate() bool { return o.MinCreate != 0 || o.MaxCreate != 0 }
 
-// plan is how a request is processed.
+// plan describes how a request is processed.
 type plan struct {
 	sort       bool // collect the keys, sort them by target, then apply the limit
 	descend    bool
 	fetchLimit int64 // end the walk after this many keys that pass the filters; 0 = never
 }
 
-// plan follows etcd's order of steps. Without filters and with order NONE only the first
-// limit+1 keys are fetched, even if a target other than KEY sorts them afterwards. The result
-// is then not the global top, as in etcd. Without a sort the key after the limit is only
+// plan returns the plan for a request, following etcd's order of steps. With sort order NONE and no filters,
+// only the first limit+1 keys are fetched, even if a target other than KEY sorts them afterward. As in etcd,
+// the result is then not the top of the whole range. Without a sort, the key after the limit is only
 // detected, not fetched.
 func (o *RangeOptions) plan() (plan, error) {
 	if o.SortOrder < SortNone || o.SortOrder > SortDescend || o.SortTarget < TargetKey || o.SortTarget > TargetValue {
@@ -224,30 +224,30 @@ type collector struct {
 	ctx    context.Context
 	plan   plan
 	latest bool // the walk yields whole entries; otherwise only the revision
-	// exact requests the count even if that takes a longer walk. Stream chunks do not need it.
+	// exact means that the count is needed even if it requires a longer walk. Stream chunks do not need it.
 	exact bool
-	list  *locations // collect locations instead of records; nil: read them
-	// parts allows an unsorted walk to end before the limit. cut records that it did so, provided
-	// that more keys follow.
+	list  *locations // if not nil, collects locations instead of reading records
+	// The parts field allows an unsorted walk to end before the limit. The cut field records that the walk
+	// did end early, provided that more keys follow.
 	parts, cut bool
 	made       int // bytes of elements without values
 
-	hasSlot bool // of reader.walks
+	hasSlot bool // whether the collector holds a slot in reader.walks
 	visited int  // used to check ctx periodically
 	count   int64
-	taken   int64    // keys that passed, if not sorted
+	taken   int64    // number of keys that passed the filters, if the range is not sorted
 	full    bool     // fetchLimit is reached; the walk continues to the next key that passes
-	more    bool     // that key was found and ends the walk
+	more    bool     // a key beyond fetchLimit was found, which ends the walk
 	rest    []byte   // at an old revision: start of the keys that are still to be counted
 	kvs     [][]byte // result
-	items   []item   // when sorted
+	items   []item   // keys collected for sorting
 	slab    slab     // memory of elements without values
 	err     error
 
-	// unread queues the records that follow kvs. Reading a few dozen at once takes half as long as
+	// unread queues the records to be appended to kvs. Reading a few dozen at once takes half as long as
 	// reading them one by one; see revlog.View.GetAll.
 	unread      [unreadRecords]base.Revision
-	unreadCount int // length of unread
+	unreadCount int // number of queued records
 }
 
 // unreadRecords is how many records are read at once: two batches of GetAll.
@@ -277,8 +277,8 @@ func (c *collector) reserve(n int64) {
 	}
 }
 
-// visitOld is like visit for a walk at an old revision. If only the count is missing, the walk ends
-// and run counts the rest without building its keys.
+// visitOld is like the visit method, for a walk at an old revision. Once only the count is still needed, the
+// walk ends and the run method counts the remaining keys without building them.
 func (c *collector) visitOld(key []byte, mod base.Revision) bool {
 	c.count++
 	proceed := c.visit(key, Entry{Mod: mod})
@@ -329,9 +329,9 @@ func (c *collector) visit(key []byte, e Entry) bool {
 	return c.err == nil && !c.more
 }
 
-// passes applies the filters. At an old revision the entry has only the revision; passes reads
-// the other fields from the record if the request needs them, but not for a key that fails by
-// its mod revision.
+// passes reports whether an entry passes the filters. At an old revision the entry contains only the revision,
+// so this method reads the other fields from the record if the request needs them. It skips that read if the
+// mod revision already rules out the key.
 func (c *collector) passes(e *Entry) bool {
 	if !c.latest {
 		if !c.o.passesMod(e.Mod.Main) {
@@ -350,8 +350,8 @@ func (c *collector) needsEntry() bool {
 	return c.fromIndex() || c.o.SortTarget == TargetVersion || c.o.SortTarget == TargetCreate
 }
 
-// fromIndex reports whether elements are built from index entries alone. As in etcd 3.7 they
-// then have no lease. With target VALUE the record is read for sorting, and the lease is kept.
+// fromIndex reports whether elements are built from index entries alone. As in etcd 3.7, such elements
+// have no lease. With target VALUE, the record is read for sorting, so the lease is kept.
 func (c *collector) fromIndex() bool { return c.o.KeysOnly && c.o.SortTarget != TargetValue }
 
 // output returns the element of one key: the record, or a KeyValue without value.
@@ -366,7 +366,7 @@ func (c *collector) output(key []byte, e Entry) []byte {
 	return c.payload(e.Mod)
 }
 
-// readLater queues a record for readUnread. Its element follows those before.
+// readLater queues a record for readUnread. Elements are returned in the order in which they are queued.
 func (c *collector) readLater(rev base.Revision) {
 	c.unread[c.unreadCount] = rev
 	c.unreadCount++
@@ -397,7 +397,7 @@ func (c *collector) payload(rev base.Revision) []byte {
 	return payload
 }
 
-// parsed reads and decodes a record, like payload.
+// parsed reads and decodes a record. It handles errors in the same way as the payload method.
 func (c *collector) parsed(rev base.Revision) wire.KeyValueView {
 	payload := c.payload(rev)
 	if c.err != nil {
@@ -408,8 +408,8 @@ func (c *collector) parsed(rev base.Revision) wire.KeyValueView {
 	return kv
 }
 
-// finish sorts the collected keys, applies the limit, and reads the records. Without a sort the
-// walk has done all this.
+// finish sorts the collected keys, applies the limit, and reads the records. If the range is not sorted, the
+// walk has already done this work.
 func (c *collector) finish() {
 	c.readUnread()
 	if !c.plan.sort || c.err != nil {
@@ -438,10 +438,10 @@ func (c *collector) finish() {
 	c.readUnread()
 }
 
-// slab allocates elements without values from few, growing blocks of memory.
+// slab allocates keys-only elements from a few blocks of memory of increasing size.
 type slab struct{ b []byte }
 
-// A slab starts small, because most responses are, and doubles up to 64 KiB.
+// A slab starts small, because most responses are small, and doubles in size up to 64 KiB.
 const (
 	slabMin = 256
 	slabMax = 64 << 10

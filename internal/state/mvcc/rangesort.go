@@ -15,9 +15,9 @@ import (
 // sorting needs it.
 type item struct {
 	mod   base.Revision
-	num   int64  // compared for a numeric target
-	value []byte // compared for VALUE, a part of kv
-	kv    []byte // the element, if it is known before sorting: without value, or for VALUE the record
+	num   int64  // the sort key for a numeric target
+	value []byte // the sort key for target VALUE; it points into kv
+	kv    []byte // if known before sorting: the keys-only element, or the whole record for target VALUE
 }
 
 // addItem adds a key for sorting.
@@ -106,9 +106,8 @@ func (c *collector) runFirst(lo, hi []byte) bool {
 	return true
 }
 
-// onlyFirst moves the first item of the sorted order to the front, without sorting. If another
-// item is equal to it, it changes nothing and returns false, because only sortItems knows which
-// one is first.
+// onlyFirst moves the item that would sort first to the front, without sorting. If another item ties with
+// it, onlyFirst changes nothing and returns false, because only sortItems knows which of them comes first.
 func onlyFirst(items []item, target int32, descend bool) bool {
 	if len(items) == 0 || target != TargetVersion && target != TargetCreate && target != TargetMod {
 		return false

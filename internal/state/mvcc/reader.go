@@ -15,8 +15,8 @@ type reader struct {
 	log        *revlog.View
 	root       keyindex.Root
 	rev        int64        // the current revision of this state
-	compactRev int64        // reads below it are rejected; may be NeverCompacted
-	pending    []base.Event // changes after log, in revision order; only in a transaction
+	compactRev int64        // reads below this revision are rejected; may be NeverCompacted
+	pending    []base.Event // changes not yet in the log view, in revision order; only set in a transaction
 	// walks is a semaphore with one slot per CPU. A large sorted or filtered range takes a slot, because
 	// it may visit all of its keys without pausing, and because sorting needs 100 bytes per key. It is nil
 	// in a transaction, which never waits.
@@ -52,7 +52,7 @@ func (r *reader) KV(key []byte) (payload []byte, ok bool, err error) {
 }
 
 // Entries yields the live keys of a range at the current revision, in key order. It reads no
-// records. key is valid only during the call.
+// records. The key is valid only until yield returns.
 func (r *reader) Entries(kr base.KeyRange, yield func(key []byte, e Entry) bool) {
 	if kr.IsSingle() {
 		if e, ok := r.Get(kr.Key); ok {
@@ -79,8 +79,8 @@ const (
 )
 
 // AllCompare reports whether every live key in kr satisfies a comparison, and whether kr contains any
-// live key. holds receives cmp.Compare(number, v), where number is the field selected by of. It usually
-// takes O(log n); see keyindex.Root.AllCompare.
+// live key. For each key, the holds function receives the result of comparing the selected numeric field with
+// v, as by cmp.Compare. AllCompare usually takes O(log n); see keyindex.Root.AllCompare.
 func (r *reader) AllCompare(kr base.KeyRange, of Number, v int64, holds func(order int) bool) (all, found bool) {
 	if kr.IsEmpty() {
 		return true, false
@@ -121,7 +121,7 @@ func (r *reader) count(kr base.KeyRange, rev int64) int64 {
 	return r.root.CountAt(lo, hi, rev)
 }
 
-// modAt returns the revision of the put of a key that is live at rev.
+// modAt returns a key's mod revision as of rev, and reports whether the key was live at rev.
 func (r *reader) modAt(key []byte, rev int64) (base.Revision, bool) {
 	mod, tombstone, ok := r.root.At(key, rev)
 	return mod, ok && !tombstone

@@ -6,15 +6,15 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// Replace switches s to the state of from, a store that was opened on a snapshot received from another
+// Replace switches s to the state of the given store, which was opened on a snapshot received from another
 // member. Readers are not interrupted: existing views keep the old state, and the old log stays in use
-// until the last of them is released. from must not be used or closed afterward. Only the applier may
-// call Replace, between batches.
+// until the last of them is released. The given store must not be used or closed afterward. Only the applier
+// may call Replace, between batches.
 //
 // The Store object stays the same because View takes no lock: a reader that had fetched a
 // pointer to the old Store would otherwise find it closed.
 //
-// If from has a lower revision, Replace returns an error and changes nothing. There are no
+// If the given store has a lower revision, Replace returns an error and changes nothing. There are no
 // events for the differences; the caller publishes an empty batch with the new revision to the
 // watch hub. Any hash of the old state that is still being computed is canceled.
 func (s *Store) Replace(from *Store) (old *revlog.Log, err error) {

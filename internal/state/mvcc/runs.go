@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// runBytes is the memory in which one run is sorted. Encoded, it takes about a sixth of that.
+	// runBytes is the amount of memory used to sort one run. The encoded run is about a sixth of this size.
 	runBytes = 16 << 20
 	// versionBytes is the size of a version and its keyDigit.
 	versionBytes = 64
@@ -21,8 +21,8 @@ const (
 	maxSorters = 4
 )
 
-// readRuns sorts the metadata of all live records above a main revision into runs, each in about
-// size bytes of memory. metas is revlog.Log.Metas.
+// readRuns sorts the metadata of all live records above the given main revision into runs, using about the
+// given number of bytes of memory for each run. The metas argument is revlog.Log.Metas.
 func readRuns(
 	metas func(base.Revision, func([]revlog.Meta) error) error,
 	above int64,
@@ -65,7 +65,7 @@ func readRuns(
 	return runs, err
 }
 
-// versions has the records of one run without their values, until they are sorted.
+// versions holds the records of one run, without their values, until they are sorted.
 type versions struct {
 	all    []version // in revision order
 	keys   []byte
@@ -81,7 +81,7 @@ type version struct {
 	tombstone          bool
 }
 
-// add appends the next record. It keeps nothing of m.
+// add appends the next record. It does not retain m.
 func (vs *versions) add(m *revlog.Meta) {
 	from := len(vs.keys)
 	vs.keys = append(doubled(vs.keys, len(m.Key)), m.Key...)
@@ -113,7 +113,7 @@ func (vs *versions) sorted() []keyDigit {
 	return vs.digits
 }
 
-// sortedRun encodes the versions, of which there is at least one. The run keeps nothing of vs.
+// sortedRun sorts and encodes the versions. There must be at least one version. The run shares no memory with vs.
 func (vs *versions) sortedRun() indexFile {
 	enc := blockEncoder{info: IndexInfo{Revision: vs.all[len(vs.all)-1].main}}
 	var blocks []indexBlock

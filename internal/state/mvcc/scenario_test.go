@@ -13,14 +13,14 @@ import (
 	"keelson/internal/testing/golden"
 )
 
-// TestScenarios plays the scripts in testdata. A case is
+// TestScenarios runs the scripts in testdata. Each case has this form:
 //
 //	command arguments
 //	  op arguments        (of a tx)
 //	----
 //	what it prints
 //
-// Commands: see scenario.run.
+// See scenario.run for the available commands.
 func TestScenarios(t *testing.T) {
 	golden.Scripts(t, func(t *testing.T, script string) string {
 		sc := scenario{member: newMember(t)}

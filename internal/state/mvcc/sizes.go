@@ -8,16 +8,16 @@ import (
 	"keelson/internal/state/mvcc/keyindex"
 )
 
-// KeySizes are the sizes of the records of one key, in bytes of the revision log.
+// KeySizes holds the number of bytes that one key's records take up in the revision log.
 type KeySizes struct {
-	Live    int64 // of the newest version; 0 if the key is deleted
-	History int64 // of all other retained versions, including tombstones
+	Live    int64 // size of the newest version, or 0 if the key is deleted
+	History int64 // size of all other retained versions, including tombstones
 	Records int64
 }
 
-// Sizes calls add for each key in a range, in order, with the sizes of its records. This includes
-// deleted keys whose history is still retained. It reads no records, and key is valid only during the
-// call. It fails if ctx is done or if the index and the log disagree.
+// Sizes calls the add function for each key in a range, in order, with the sizes of the key's records. This
+// includes deleted keys whose history is still retained. The key is valid only during the call. Sizes reads
+// no records. It fails if ctx is done or if the index and the log disagree.
 func (v *View) Sizes(ctx context.Context, kr base.KeyRange, add func(key []byte, s KeySizes)) error {
 	if kr.IsEmpty() {
 		return nil

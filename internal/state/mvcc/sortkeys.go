@@ -49,9 +49,9 @@ func sortDigits(vs *versions, ds []keyDigit, depth int) {
 // fewKeys is the number of keys up to which comparing whole keys is faster.
 const fewKeys = 12
 
-// sortEqualDigit continues after a digit that is equal in all keys. Keys that end inside it
-// were padded with zeros and may differ in length only. They come first, ordered by length, and
-// then the longer ones.
+// sortEqualDigit continues the sort for keys that all have the same digit at the given depth. Keys that end
+// within that digit were padded with zeros and can differ only in length. These keys come first, ordered by
+// length, followed by the longer keys.
 func sortEqualDigit(vs *versions, ds []keyDigit, depth int) {
 	if len(ds) < 2 {
 		return

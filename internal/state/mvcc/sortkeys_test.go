@@ -13,7 +13,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// versionsOf converts metas like Open.
+// versionsOf converts metas to versions in the same way as Open.
 func versionsOf(metas []revlog.Meta) *versions {
 	vs := &versions{}
 	for i := range metas {
@@ -30,7 +30,7 @@ func sortByKey(metas []revlog.Meta) (order []uint32) {
 	return order
 }
 
-// runsOf sorts metas into runs of a size.
+// runsOf sorts metas into runs of the given size.
 func runsOf(t testing.TB, metas []revlog.Meta, size int) []*indexFile {
 	runs, err := readRuns(func(_ base.Revision, yield func([]revlog.Meta) error) error { return yield(metas) }, 0, size)
 	must(t, err)
@@ -65,7 +65,7 @@ func TestSortByKey(t *testing.T) {
 	}
 }
 
-// FuzzSortByKey sorts the keys that 0xff bytes separate in the input.
+// FuzzSortByKey splits its input into keys at each 0xff byte and sorts the keys.
 func FuzzSortByKey(f *testing.F) {
 	f.Add([]byte("a\xffb\xffa"))
 	f.Add(bytes.Repeat([]byte("a\x00\xffa\xffa\x00\x00\x00\x00\x00\x00\x00\x00\xff"), 9))

@@ -39,51 +39,51 @@ type Position struct {
 	Revision int64
 	// CompactRev is the last compaction whose physical part is finished.
 	CompactRev int64
-	// Scheduled is the last accepted compaction. If it is above CompactRev, it is unfinished:
-	// reads below it are rejected, and Open continues it.
+	// Scheduled is the last accepted compaction. If it is above CompactRev, the compaction is unfinished:
+	// reads below its revision are rejected, and Open resumes it.
 	Scheduled int64
-	// HashCache has the encoded hashes of compactions; nil if there are none.
+	// HashCache holds the encoded compaction hashes, or nil if there are none.
 	HashCache []byte
 }
 
-// EmptyPosition is the position of a new store.
+// EmptyPosition returns the position of a new store.
 func EmptyPosition() Position {
 	return Position{Revision: 1, CompactRev: NeverCompacted, Scheduled: NeverCompacted}
 }
 
 // Store is the key space of one member.
 type Store struct {
-	// Set once.
+	// These fields are set once.
 	dead      func(base.Revision) // called for each version that the index drops; see compact.go
 	indexLag  int64               // see LoadedIndex
 	indexFile IndexInfo
 	walks     chan struct{} // see reader.walks
 
-	// Safe for any goroutine. The store holds one reference to view, which is nil after Close.
+	// Any goroutine may use these fields. The store holds one reference to the view, which is nil after Close.
 	view   atomic.Pointer[View]
 	hashes atomic.Pointer[hashCache]
 
-	// Owned by the applier.
+	// These fields are owned by the applier.
 	cfg        Config
 	log        *revlog.Log
 	tree       *keyindex.Tree
-	rev        int64        // of the last transaction that ended
+	rev        int64        // revision of the last finished transaction
 	compactRev int64        // last accepted compaction
 	finished   int64        // last compaction whose physical part is finished
-	pending    []base.Event // since the last Publish, in revision order; for reader.payload
+	pending    []base.Event // events since the last Publish, in revision order; used by reader.payload
 	dirty      bool         // the next Publish needs a new view
 	digest     uint64       // see Digest
-	tx         Tx           // the only one, reused
+	tx         Tx           // reused for every transaction
 	buf        []byte       // buffer for building a payload
 	lastLookup lastLookup
 	compaction compaction
 }
 
-// lastLookup is the position of the key that was looked up last. A request looks a key up
-// before it changes it; this saves the second search.
+// lastLookup is the position of the most recently looked up key. A request looks up a key
+// before changing it, so remembering the position saves a second search.
 type lastLookup struct {
 	keyindex.Cursor
-	key []byte // a copy, because callers reuse theirs
+	key []byte // a copy, because callers reuse their buffers
 }
 
 // locate finds the key in the index.
@@ -95,8 +95,8 @@ func (s *Store) locate(key []byte) *keyindex.Cursor {
 	return &s.lastLookup.Cursor
 }
 
-// View returns the published view. The caller must Release it. It takes no lock and never
-// blocks. The store must not be closed.
+// View returns the published view, which the caller must release. View takes no lock and never
+// blocks. It must not be called after Close.
 func (s *Store) View() *View {
 	for {
 		v := s.view.Load()

@@ -6,15 +6,15 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// Stream reads a range in chunks, all at the revision of the first one. It holds no view
-// between chunks, so a slow client does not delay the deletion of files. If its revision is
-// compacted meanwhile, it ends with errs.ErrCompacted, as in etcd.
+// Stream reads a range in chunks, all at the revision of the first chunk. It holds no view between chunks, so
+// a slow client does not delay the deletion of files. If its revision is compacted in the meantime, the stream
+// ends with errs.ErrCompacted, as in etcd.
 //
 // Only one goroutine may use a Stream. Close releases the last chunk.
 type Stream struct {
 	s    *Store
 	o    RangeOptions
-	view *View  // of the last chunk
+	view *View  // the view that the last chunk was read from
 	rev  int64  // set by the first chunk
 	next []byte // start of the next chunk; nil before the first
 	left int64  // keys left until the limit; only if o.Limit > 0
@@ -37,8 +37,8 @@ func (s *Store) Stream(o RangeOptions) *Stream {
 	return &Stream{s: s, o: o, left: o.Limit}
 }
 
-// Next reads up to maxKeys keys, at least 1, and no more than a Listing has at a time. It must not be
-// called after the last chunk.
+// Next reads up to maxKeys keys, treating a maxKeys below 1 as 1. It never reads more keys than a Listing
+// locates at a time. It must not be called after the last chunk.
 func (st *Stream) Next(ctx context.Context, maxKeys int) (Chunk, error) {
 	st.Close()
 	v := st.s.View()
@@ -67,7 +67,7 @@ func (st *Stream) Next(ctx context.Context, maxKeys int) (Chunk, error) {
 	if err != nil {
 		return Chunk{}, err
 	}
-	if l.rest != nil { // the next chunk has it
+	if l.rest != nil { // the remaining keys go into the next chunk
 		l.rest, l.More = nil, true
 	}
 	if st.o.Limit > 0 {

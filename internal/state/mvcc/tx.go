@@ -10,17 +10,17 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// Tx is a write transaction. It cannot be rolled back, so all checks come before it. Its
-// changes have one main revision, the current one plus one, and ascending sub revisions.
-// Without a change it creates no revision. Reads see its own changes and any from earlier
-// transactions that are not published yet.
+// Tx is a write transaction. It cannot be rolled back, so all checks must be done beforehand. Its changes
+// share one main revision, which is the current revision plus one, and have ascending sub revisions.
+// A transaction that changes nothing creates no revision. Reads see the transaction's own changes, as well
+// as unpublished changes from earlier transactions.
 //
 // The values of unpublished changes are read from the events of the batch, which have the
 // payloads in revision order (see reader.payload). Publishing the log for each transaction
 // instead would cost an allocation and a reference count each time. The index is read directly,
 // as nothing changes it during a read (keyindex.Tree.Peek).
 //
-// An error of a method is a storage fault. The transaction is then incomplete, and the member
+// Any error returned by a method is a storage failure. The transaction is then incomplete, and the member
 // must stop.
 type Tx struct {
 	s    *Store
@@ -30,7 +30,7 @@ type Tx struct {
 	from int   // len(pending) at Begin
 }
 
-// Begin starts the transaction. There is one at a time, until End.
+// Begin starts a transaction. Only one transaction may be open at a time; call End to finish it.
 func (s *Store) Begin() *Tx {
 	s.mustBeBetweenTxs("Begin")
 	s.tx = Tx{s: s, open: true, base: s.rev, from: len(s.pending)}
@@ -49,8 +49,8 @@ func (tx *Tx) End() []base.Event {
 // Changed reports whether the transaction has created a revision.
 func (tx *Tx) Changed() bool { return tx.subs > 0 }
 
-// Rev returns the current revision as seen by the transaction: its own after the first change,
-// the previous one before.
+// Rev returns the current revision as seen by the transaction. This is the base revision until the
+// transaction makes its first change, and the transaction's own revision after that.
 func (tx *Tx) Rev() int64 {
 	if tx.subs > 0 {
 		return tx.base + 1
@@ -86,7 +86,7 @@ func (tx *Tx) Put(key, value []byte, lease base.LeaseID) error {
 	return tx.change(&m, cursor)
 }
 
-// Delete deletes a key and reports whether it was live. Deleting a missing key is no change.
+// Delete deletes a key and reports whether it was live. Deleting a missing key does not count as a change.
 func (tx *Tx) Delete(key []byte) (bool, error) {
 	tx.mustBeOpen()
 	prev, ok := tx.Get(key)
@@ -96,8 +96,8 @@ func (tx *Tx) Delete(key []byte) (bool, error) {
 	return true, tx.tombstone(key, prev.Mod)
 }
 
-// DeleteRange deletes the live keys of a range in key order and returns their number. each is
-// called with every key and its last entry; key is valid until it returns.
+// DeleteRange deletes the live keys of a range in key order and returns how many it deleted. It calls the
+// given function with every key and its last entry. The key is only valid during that call.
 func (tx *Tx) DeleteRange(kr base.KeyRange, each func(key []byte, last Entry)) (n int64, err error) {
 	tx.mustBeOpen()
 	if kr.IsEmpty() {
@@ -124,7 +124,7 @@ func (tx *Tx) DeleteKeys(keys []string) error {
 	})
 }
 
-// Expect allocates memory for n changes. Growing step by step would take five times as much.
+// Expect preallocates memory for n changes. Growing the buffers step by step would allocate five times as much.
 func (tx *Tx) Expect(n int) {
 	tx.s.pending = slices.Grow(tx.s.pending, n)
 	tx.s.log.Expect(n)
@@ -161,8 +161,8 @@ func (tx *Tx) change(m *revlog.Meta, cursor *keyindex.Cursor) error {
 	return nil
 }
 
-// record appends the payload in s.buf to the log and an event to the batch. The index must not
-// have the change yet. The event aliases the log's copy of the bytes, not the caller's.
+// record appends the payload in s.buf to the log, and an event to the batch. The change must not be in the
+// index yet. The event aliases the log's copy of the bytes, not the caller's.
 func (tx *Tx) record(m *revlog.Meta) error {
 	s := tx.s
 	stored, err := s.log.Append(m, s.buf)
@@ -199,7 +199,7 @@ func (tx *Tx) KV(key []byte) (payload []byte, ok bool, err error) {
 	return payload, err == nil, err
 }
 
-// Entries yields the live keys of a range, see reader.Entries. yield must not change anything.
+// Entries yields the live keys of a range; see reader.Entries. The yield function must not change anything.
 func (tx *Tx) Entries(kr base.KeyRange, yield func(key []byte, e Entry) bool) {
 	r := tx.reader()
 	r.Entries(kr, yield)

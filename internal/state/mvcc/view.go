@@ -4,14 +4,14 @@ import (
 	"sync/atomic"
 )
 
-// View is the state after some batch, for any number of readers. Results of its methods are
-// valid until Release.
+// View is the state of the store after some batch. Any number of readers may share it. The results of its
+// methods are valid until Release is called.
 type View struct {
 	reader
-	refs atomic.Int64 // 0: released
+	refs atomic.Int64 // reference count; 0 once the view is released
 }
 
-// tryRef takes a reference. It returns false if the last one was released.
+// tryRef takes a reference. It returns false if the last reference has already been released.
 func (v *View) tryRef() bool {
 	for {
 		n := v.refs.Load()
@@ -24,8 +24,8 @@ func (v *View) tryRef() bool {
 	}
 }
 
-// Release drops a reference taken by Store.View. The last one releases the files that only this
-// view used.
+// Release drops a reference taken by Store.View. Dropping the last reference releases the files that only
+// this view was using.
 func (v *View) Release() {
 	switch n := v.refs.Add(-1); {
 	case n == 0:

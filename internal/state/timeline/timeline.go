@@ -13,7 +13,7 @@ import (
 const (
 	// Step is the time between two calls of Note.
 	Step = 10 * time.Second
-	// kept is how long a point is kept.
+	// kept is how long a point is retained.
 	kept = 24 * time.Hour
 )
 
@@ -26,7 +26,7 @@ type Point struct {
 // Timeline holds the points of the last day. It is safe for concurrent use.
 type Timeline struct {
 	mu     sync.Mutex
-	points []Point // both fields ascend
+	points []Point // in ascending order of both time and revision
 }
 
 // Note adds a point. It drops earlier points that contradict it, which happens if the clock was set
@@ -50,8 +50,8 @@ func (t *Timeline) Note(now time.Time, revision int64) {
 	}
 }
 
-// At returns the last point at or before a time. ok is false if the Timeline begins later; the point
-// is then the first one, or zero if there is none.
+// At returns the last point at or before the given time. If the Timeline begins later, At returns false
+// along with the first point, or with the zero Point if the Timeline is empty.
 func (t *Timeline) At(when time.Time) (p Point, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -69,9 +69,9 @@ func (t *Timeline) At(when time.Time) (p Point, ok bool) {
 	return Point{}, false
 }
 
-// When returns the first point that includes a revision, which was therefore written between the
-// preceding point and this one. ok is false if the revision predates the Timeline or its last point
-// does not include it yet.
+// When returns the first point that includes the given revision. The revision was therefore written between
+// the preceding point and the returned point. When returns false if the revision predates the Timeline, or if
+// the last point does not include the revision yet.
 func (t *Timeline) When(revision int64) (p Point, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

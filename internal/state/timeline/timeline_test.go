@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// TestAgainstList compares a Timeline with a list of all points, also after a restart.
+// TestAgainstList compares a Timeline with a plain list of all points, both before and after a restart.
 func TestAgainstList(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var line Timeline

@@ -20,8 +20,8 @@ var benchMB = flag.Int(
 	"size of the state that the benchmarks move; docs/internals/adr/0004 was measured with 1024",
 )
 
-// benchNode returns a member on the real disk with this many megabytes of records of 1.3 KB,
-// and a tenth as many keys as records.
+// benchNode returns a member on the real disk that holds the given number of megabytes in 1.3 KB records,
+// with a tenth as many keys as records.
 func benchNode(b *testing.B) *node {
 	b.Helper()
 	n := newNode(b)
@@ -66,8 +66,8 @@ func peak(b *testing.B) float64 {
 	return float64(u.Maxrss) / 1024
 }
 
-// measure runs f and reports CPU seconds per gigabyte. f returns what it used outside of the
-// measurement.
+// measure runs f and reports CPU seconds per gigabyte. The function f returns the CPU time that it spent on
+// work that should not be measured.
 func measure(b *testing.B, bytes int64, f func() (outside float64)) {
 	b.SetBytes(bytes)
 	before := cpu(b)

@@ -44,9 +44,8 @@ func (b *builder) begin(index uint64) (err error) {
 const (
 	// checkEvery is how many bytes are received between checks of free space and context.
 	checkEvery = 8 << 20
-	// writebackEvery is how many bytes are received between calls of Writeback. The sender
-	// waits meanwhile, so it is never faster than this disk, and the disk never has much to
-	// write at once.
+	// writebackEvery is how many bytes are received between calls to Writeback. The sender waits during
+	// each call, so it never outpaces this disk, and the disk never has much to write at once.
 	writebackEvery = revlog.WritebackBytes
 )
 
@@ -75,15 +74,15 @@ func (b *builder) add(r *revlog.Record) error {
 	return nil
 }
 
-// headroomShare: a transfer leaves 1/headroomShare of the bytes it has received free, up to
-// maxHeadroom. That is the size of the next segment that the new revision log will need. No more is
+// A transfer leaves free space equal to 1/headroomShare of the bytes it has received, up to maxHeadroom.
+// This is the size of the next segment that the new revision log will need. No more is
 // necessary, because the logs in use have preallocated their own next segments.
 const (
 	headroomShare = 16
 	maxHeadroom   = revlog.DefaultSegmentBytes
 )
 
-// checkLimits ends a transfer that was canceled, or that is about to fill the disk.
+// checkLimits returns an error if the transfer was canceled or is about to fill the disk.
 func (b *builder) checkLimits(received int64) error {
 	if err := context.Cause(b.ctx); err != nil {
 		return err
@@ -99,7 +98,7 @@ func (b *builder) checkLimits(received int64) error {
 	return nil
 }
 
-// check compares a record with its payload and with the previous records.
+// check validates a record against its payload and the previous records.
 func (b *builder) check(r *revlog.Record) error {
 	switch {
 	case !revlog.ValidRevision(r.Rev) || r.Rev.Main > maxRevision:
@@ -159,7 +158,7 @@ func (b *builder) abandon() error {
 		return nil
 	}
 	if b.log != nil {
-		_ = b.log.Close() // it returns the error of the log again
+		_ = b.log.Close() // this would only repeat the log's earlier error
 	}
 	if b.lock != nil {
 		_ = b.lock.Close()

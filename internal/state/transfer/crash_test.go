@@ -10,9 +10,9 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestCrashAtEveryStep cuts the power before each call that changes the disk, from the first
-// received byte until the old state is deleted. Whatever the disk has kept, the member starts
-// with the complete old or new state, has no other files, and works.
+// TestCrashAtEveryStep simulates a power failure before each call that changes the disk, from the first
+// received byte until the old state is deleted. Whatever survives on disk, the member must start
+// with either the complete old state or the complete new state, have no stray files, and work normally.
 func TestCrashAtEveryStep(t *testing.T) {
 	from := newNode(t)
 	from.write(1, 25, 250)

@@ -23,7 +23,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// tempDBName is created in the log's directory, so it is deleted along with that directory.
+// tempDBName names a temporary file in the log's directory, so the file is deleted along with that directory.
 const tempDBName = "received.db"
 
 // receiveDB receives the database file of an etcd member. The file is saved to disk first, because
@@ -78,8 +78,8 @@ func (b *builder) save(name string, body io.Reader) error {
 	return errors.Join(err, f.Close())
 }
 
-// importDB converts a database to a log and a checkpoint. The membership comes from the message
-// if it has one, see CorrectMembers.
+// importDB converts a database to a log and a checkpoint. If the message contains the membership, that
+// membership takes precedence; see CorrectMembers.
 func importDB(b *builder, m *pb.Message, f *etcddb.File) (*checkpoint.Checkpoint, error) {
 	meta := m.GetSnapshot().GetMetadata()
 	ck := positionOf(&f.Content)
@@ -196,8 +196,8 @@ func ContentOf(s *State, storageVersion string) (*etcddb.Content, error) {
 			return nil, err
 		}
 	}
-	// Lease checkpoints are left out. With its default flags etcd never clears one, and would renew
-	// the lease to the checkpointed TTL from then on, while it reports the full TTL.
+	// Lease checkpoints are left out. With its default flags etcd never clears a checkpoint, so it would
+	// keep renewing the lease to the checkpointed TTL while reporting the full TTL.
 	for _, l := range st.leases.All() {
 		c.Leases = append(c.Leases, etcddb.Lease{ID: l.ID, TTL: l.TTL})
 	}
@@ -220,17 +220,17 @@ type DBOptions struct {
 	Planned func(bytes int64)
 }
 
-// readWeight is how many bytes read for the layout cost as much CPU time as one byte sent
-// (docs/internals/adr/0004).
+// readWeight is the number of bytes that can be read while planning the layout for the CPU cost of sending
+// one byte (docs/internals/adr/0004).
 const readWeight = 8
 
-// WriteDB sends a state as etcd's database file without a digest, like etcd's raft snapshots.
-// It writes no temporary file: it reads the records twice, for the layout and for writing.
+// WriteDB sends a state as etcd's database file without a digest, like etcd's raft snapshots. It writes no
+// temporary file. Instead it reads the records twice: once to plan the layout and once to write them.
 //
-// pace, if not nil, is called before each write with its number of bytes, and during the layout
-// with an equivalent number; it may block. w receives writes of framePayload or more. After an
-// error, or if ctx is canceled, only part of the file has been sent. The caller must then abort the
-// stream, because the receiver could mistake that part for the whole file.
+// If the pace function is not nil, it is called before each write with the size of that write, and during
+// layout with an equivalent number of bytes. It may block. Output is written to w in pieces of framePayload
+// bytes or more. After an error, or if ctx is canceled, only part of the file has been sent. The caller must
+// then abort the stream, because the receiver could mistake that part for the whole file.
 func WriteDB(ctx context.Context, w io.Writer, o DBOptions, s *State, pace func(bytes int)) error {
 	if err := writeDB(ctx, w, o, s, ready(ctx, pace)); err != nil {
 		return fmt.Errorf("send database: %w", err)
@@ -262,7 +262,7 @@ func writeDB(ctx context.Context, w io.Writer, o DBOptions, s *State, ready func
 
 type visitRecords = func(yield func(rev base.Revision, tombstone bool, payload []byte) bool) error
 
-// pacedRecords calls ready while it yields the records.
+// pacedRecords wraps a record iterator so that it periodically calls the ready function.
 func pacedRecords(records visitRecords, ready func(int) error) visitRecords {
 	return func(yield func(base.Revision, bool, []byte) bool) error {
 		var failed error
@@ -282,7 +282,7 @@ func pacedRecords(records visitRecords, ready func(int) error) visitRecords {
 	}
 }
 
-// readyWriter calls ready before each write.
+// readyWriter calls its ready function before each write.
 type readyWriter struct {
 	w     io.Writer
 	ready func(int) error

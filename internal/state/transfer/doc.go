@@ -1,5 +1,5 @@
-// Package transfer sends a snapshot of a member's whole state to another member. A member needs one
-// when the others have already dropped the raft log entries that it is missing; see
+// Package transfer sends a snapshot of a member's whole state to another member. A member needs a snapshot
+// when the other members have already dropped the raft log entries that it is missing; see
 // docs/internals/flow-catchup.md.
 //
 // # Overview
@@ -13,13 +13,13 @@
 // # Guarantees
 //
 //   - Receive returns once every byte that the checkpoint refers to is durable. Writing the
-//     checkpoint is the atomic switch: a restart before it finds the old state and deletes the
-//     new directory, and a restart after it finds the new state.
+//     checkpoint is the atomic switch: a restart before that write finds the old state and deletes
+//     the new directory, and a restart after that write finds the new state.
 //   - A stream that is short, damaged or out of order, or whose index, term or configuration
 //     differ from its message, is an error and leaves no files. No input causes a panic, or
 //     uses more memory than a constant plus the largest record received.
 //   - The received state returns the same results as the sender's for every read, watch and
-//     HashKV, also from the cache of compaction hashes.
+//     HashKV, including results from the cache of compaction hashes.
 //
 // # Out of scope
 //
@@ -28,7 +28,7 @@
 //
 // # Goroutines
 //
-// None, except the housekeeper of the new revision log.
+// The package starts no goroutines, except for the housekeeper of the new revision log.
 //
 // # Bytes on disk
 //

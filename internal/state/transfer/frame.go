@@ -16,8 +16,8 @@ import (
 //	...
 //	frame   the end: totals
 //
-// The CRC of a frame also covers the number of the frame, which is not sent. So a missing,
-// repeated or misplaced frame is detected. Frames split the state and the records at any byte.
+// The CRC of a frame also covers the frame's sequence number, which is not sent, so a missing, repeated or
+// misplaced frame is detected. Frame boundaries may fall anywhere within the state or a record.
 const (
 	streamMagic   = "KEELXFER"
 	streamVersion = 1
@@ -25,8 +25,8 @@ const (
 
 	frameHeadBytes = 5
 	frameCRCBytes  = 4
-	// framePayload is the size of a sender's frames, which makes the cost of system calls
-	// small. maxPayload is the receiver's limit.
+	// framePayload is the payload size that senders use, which is large enough to keep the cost of system
+	// calls small. maxPayload is the largest payload that a receiver accepts.
 	framePayload = 256 << 10
 	maxPayload   = 1 << 20
 )
@@ -97,7 +97,7 @@ func newFrameWriter(w io.Writer, ready func(int) error) *frameWriter {
 	return f
 }
 
-// add appends bytes of a kind. Another kind starts a new frame.
+// add appends bytes of the given kind. If the kind differs from the current frame's, it starts a new frame.
 func (f *frameWriter) add(kind byte, b []byte) error {
 	if kind != f.kind {
 		if err := f.flush(); err != nil {
@@ -135,7 +135,7 @@ func (f *frameWriter) flush() error {
 	return err
 }
 
-// frameReader reads frames. The payload is valid until the next one is read.
+// frameReader reads frames. A payload is valid until the next frame is read.
 type frameReader struct {
 	r   io.Reader
 	seq uint64
@@ -190,8 +190,7 @@ func (f *frameReader) next() (kind byte, payload []byte, err error) {
 	return f.buf[4], f.buf[frameHeadBytes:end], nil
 }
 
-// read fills b. If the stream ends before, the error is ErrDamaged; errors of the connection
-// are returned unchanged.
+// read fills b. It returns ErrDamaged if the stream ends early. Connection errors are returned unchanged.
 func (f *frameReader) read(b []byte) error {
 	_, err := io.ReadFull(f.r, b)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {

@@ -88,7 +88,7 @@ func newNode(t testing.TB) *node {
 	return n
 }
 
-// write runs this many transactions.
+// write runs the given number of transactions.
 func (n *node) write(seed uint64, txs, maxValue int) {
 	n.t.Helper()
 	rng := rand.New(rand.NewPCG(seed, 5))
@@ -158,7 +158,7 @@ func (n *node) checkpoint() {
 	must(n.t, checkpoint.Purge(n.fs, snapDir, 2))
 }
 
-// state returns the state for a sender. release releases its view.
+// state returns the state for a sender, along with a function that releases its view.
 func (n *node) state() (s *State, release func()) {
 	n.t.Helper()
 	ck := n.capture()
@@ -166,7 +166,7 @@ func (n *node) state() (s *State, release func()) {
 	return &State{Checkpoint: ck, Records: v.Records}, v.Release
 }
 
-// message returns the snapshot message of raft.
+// message returns the raft snapshot message.
 func message(s *State) *pb.Message {
 	var conf pb.ConfState
 	if err := proto.Unmarshal(s.Checkpoint.ConfState, &conf); err != nil {

@@ -35,10 +35,10 @@ type Edit struct {
 	Bump int64
 }
 
-// Import builds the state of a database in o.StateDir, in the default directory of a
-// revision log, which must not exist. When it returns, everything is durable except the
-// checkpoint, which is not written. Memory is bounded by the small stores. progress, if not
-// nil, is called with the number of bytes of each record.
+// Import converts a database to a member's state in o.StateDir. It uses the default revision log directory,
+// which must not exist yet. When Import returns, everything is durable except the checkpoint, which has not
+// been written. Memory use is bounded by the size of the small stores. If the progress function is not nil,
+// it is called with the size of each record in bytes.
 func Import(ctx context.Context, o Options, c *etcddb.Content, e Edit, progress func(bytes int)) (*Incoming, error) {
 	in, err := importContent(ctx, o, c, e, progress)
 	if err != nil {
@@ -69,7 +69,7 @@ func importContent(ctx context.Context, o Options, c *etcddb.Content, e Edit, pr
 	return &Incoming{Checkpoint: ck, Dir: b.dir, Manifest: b.manifest, Log: b.log, fs: o.FS, files: o.files()}, nil
 }
 
-// apply returns the changed content.
+// apply returns the content with the edit applied.
 func (e Edit) apply(c etcddb.Content, progress func(int)) (*etcddb.Content, error) {
 	if e.Applied > 0 {
 		c.Applied = e.Applied
@@ -148,7 +148,7 @@ func positionOf(c *etcddb.Content) *checkpoint.Checkpoint {
 	return ck
 }
 
-// beginDefault is like begin, but uses the default directory.
+// beginDefault is like the begin method, but uses the default directory.
 func (b *builder) beginDefault() (err error) {
 	dir := path.Join(b.o.StateDir, revlog.DefaultDirName)
 	if err := b.o.FS.MkdirAll(dir); err != nil {

@@ -13,19 +13,19 @@ import (
 // Incoming is a received snapshot that is durable but not in use yet. It is not safe for concurrent
 // use. There are two ways to finish with it:
 //
-//	Open, Commit: the caller then owns log and store. Close if Commit fails.
-//	Discard
+//   - Call Open and then Commit, after which the caller owns the log and the store. If Commit fails, call Close.
+//   - Call Discard.
 type Incoming struct {
-	// Checkpoint is complete. Commit writes it, which makes this the member's state.
+	// Checkpoint is ready to be written. Commit writes it, which makes this snapshot the member's state.
 	Checkpoint *checkpoint.Checkpoint
-	// Dir is the directory of the log. Manifest is the log's content. Log is open; the caller
-	// is its applier.
+	// Dir is the log's directory, and Manifest describes the log's content. Log is open, and the caller
+	// acts as its applier.
 	Dir      string
 	Manifest revlog.Manifest
 	Log      *revlog.Log
 
 	fs        vfs.FS
-	files     vfs.FS // fs, encrypted
+	files     vfs.FS // the same file system, with encryption
 	store     *mvcc.Store
 	committed bool
 }
@@ -53,12 +53,12 @@ func (in *Incoming) Position() mvcc.Position {
 	}
 }
 
-// Commit writes the checkpoint. Once that has been renamed into place, a restart finds the new state.
+// Commit writes the checkpoint. Once the file has been renamed into place, a restart finds the new state.
 // After Commit returns, the older checkpoints and their files can be deleted. They are useless, because the
 // raft log between them and the new state was never on this member.
 //
 // vfs.ErrNoSpace means that nothing has changed, and the caller may retry. After any other
-// error the checkpoint may be on disk or not.
+// error, the checkpoint may or may not be on disk.
 func (in *Incoming) Commit(snapDir string) error {
 	_, err := checkpoint.Write(in.files, snapDir, in.Checkpoint)
 	in.committed = !errors.Is(err, vfs.ErrNoSpace)

@@ -28,18 +28,18 @@ const (
 // Options configures Receive and Import.
 type Options struct {
 	FS       vfs.FS
-	Keys     *encryption.Keys // for all files; nil is plaintext
-	StateDir string           // the member's directory, parent of the log's
+	Keys     *encryption.Keys // used for all files; nil means no encryption
+	StateDir string           // the member's directory, which contains the log's directory
 	Logger   *zap.Logger
 	Clock    clock.Clock
 	NoSync   bool
-	// SegmentBytes and TailBytes are the revision log's; 0 is its default.
+	// SegmentBytes and TailBytes are passed on to the revision log. Zero selects the default.
 	SegmentBytes int64
 	TailBytes    int
 	// Repair is passed on to the revision log.
 	Repair func(base.Revision, uint32, *revlog.CorruptError) (revlog.Record, error)
 
-	inline bool // revlog's Inline, for deterministic tests
+	inline bool // sets revlog.Options.Inline, for deterministic tests
 }
 
 // maxStateBytes limits the part of the stream that precedes the records, which holds the small stores.
@@ -48,7 +48,7 @@ const maxStateBytes = 1 << 30
 // maxAttempts is the maximum number of directories for one index.
 const maxAttempts = 16
 
-// files is the file system for files that are written once.
+// files returns the file system to use for files that are written only once.
 func (o Options) files() vfs.FS { return encryption.FS{FS: o.FS, Keys: o.Keys} }
 
 func (o Options) logOptions(dir string) revlog.Options {
@@ -58,8 +58,8 @@ func (o Options) logOptions(dir string) revlog.Options {
 	}
 }
 
-// Receive reads a snapshot in the given format from body and builds its state next to the current
-// one. m is the raft snapshot message, whose index, term and configuration must match the body's. When
+// Receive reads a snapshot in the given format from body, and builds the new state alongside the current
+// state. The raft snapshot message m must have the same index, term and configuration as the body. When
 // Receive returns, everything is durable except the checkpoint, which has not been written. It fails if
 // ctx is canceled or reading the body fails.
 //
@@ -106,7 +106,7 @@ func receive(ctx context.Context, o Options, m *pb.Message, format string, body 
 	return &Incoming{Checkpoint: ck, Dir: b.dir, Manifest: b.manifest, Log: b.log, fs: o.FS, files: o.files()}, nil
 }
 
-// receiveRecords reads a stream of WriteRecords.
+// receiveRecords reads a stream produced by WriteRecords.
 func receiveRecords(b *builder, m *pb.Message, body io.Reader) (*checkpoint.Checkpoint, error) {
 	f := frameReader{r: body}
 	if err := f.header(); err != nil {
@@ -151,7 +151,7 @@ func receiveRecords(b *builder, m *pb.Message, body io.Reader) (*checkpoint.Chec
 	}
 }
 
-// decodeState decodes and checks the state before the records.
+// decodeState decodes and validates the state that precedes the records in a stream.
 func decodeState(b []byte, m *pb.Message) (*checkpoint.Checkpoint, error) {
 	ck, err := checkpoint.Decode(b)
 	if err != nil {
@@ -192,5 +192,5 @@ func claim(o *Options, index uint64) (dir string, lock io.Closer, err error) {
 	return "", nil, fmt.Errorf("all %d directory names for index %d are taken in %s", maxAttempts, index, o.StateDir)
 }
 
-// lockName is a file in the log's directory while it is being built.
+// lockName names the lock file that exists in the log's directory while the log is being built.
 const lockName = "LOCK"

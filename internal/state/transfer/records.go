@@ -8,10 +8,10 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// WriteRecords sends a state as a stream of records. pace, if not nil, is called before each
-// write with its number of bytes, and may block. Memory is bounded by the largest record. After
-// an error, or if ctx is canceled, the stream is incomplete, which a receiver detects. The
-// caller should still abort it, so that the receiver notices at once.
+// WriteRecords sends a state as a stream of records. If the pace function is not nil, it is called before each
+// write with the size of that write, and may block. Memory use is bounded by the largest record. After an
+// error, or if ctx is canceled, the stream is incomplete, which the receiver detects. The caller should still
+// abort the stream, so that the receiver notices immediately.
 func WriteRecords(ctx context.Context, w io.Writer, s *State, pace func(bytes int)) error {
 	ck := s.sent()
 	if err := checkPosition(ck); err != nil {
@@ -106,8 +106,7 @@ func (r *recordReader) feed(b []byte, yield func(*revlog.Record) error) error {
 	return nil
 }
 
-// recordSize returns the length of the record at the start of b, 0 if b is too short to know
-// it.
+// recordSize returns the length of the record at the start of b, or 0 if b is too short to tell.
 func recordSize(b []byte) int64 {
 	if len(b) < revlog.MinRecordBytes {
 		return 0
@@ -115,7 +114,7 @@ func recordSize(b []byte) int64 {
 	return revlog.RecordBytes(b)
 }
 
-// complete moves bytes from b to part until it is a whole record, and returns the rest of b.
+// complete moves bytes from b to r.part until r.part holds a whole record, and returns the rest of b.
 func (r *recordReader) complete(b []byte, yield func(*revlog.Record) error) ([]byte, error) {
 	want := recordSize(r.part)
 	if want == 0 {

@@ -23,7 +23,7 @@ type stores struct {
 }
 
 func newStores() *stores {
-	// Limits were checked when the entries were applied. The member checks its own when it
+	// The limits were checked when the entries were applied. The member enforces its own limits when it
 	// restores the sections.
 	return &stores{leases: lease.NewStore(0), members: membership.NewStore(0), alarms: alarm.NewStore()}
 }

@@ -14,11 +14,11 @@ import (
 
 // State is the state of a member at one applied index.
 type State struct {
-	// Checkpoint has the state without the values. Its Log is ignored.
+	// Checkpoint holds the state without the values. Its Log field is ignored.
 	Checkpoint checkpoint.Checkpoint
-	// Records yields the records of mvcc.View.Records at the same moment: every record that the
-	// last accepted compaction retains, in revision order, until yield returns false. The bytes
-	// must be valid until yield returns.
+	// Records works like mvcc.View.Records on a view taken at the same moment as Checkpoint. It yields every
+	// record that the last accepted compaction retains, in revision order, until yield returns false. The
+	// bytes must be valid until yield returns.
 	Records func(yield func(revlog.Record) bool) error
 }
 
@@ -32,7 +32,7 @@ func (s *State) sent() *checkpoint.Checkpoint {
 	return &ck
 }
 
-// maxRevision prevents an overflow of later revisions. No real store reaches it.
+// maxRevision is low enough that later revisions cannot overflow. No real store reaches it.
 const maxRevision = 1 << 62
 
 // checkPosition rejects numbers that no store can have.

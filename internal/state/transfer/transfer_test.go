@@ -28,7 +28,7 @@ func ahead(t testing.TB) *node {
 	return n
 }
 
-// behind returns a member that can receive the state of another one.
+// behind returns a member that can receive another member's state.
 func behind(t testing.TB) *node {
 	n := newNode(t)
 	n.write(1, 10, 200)
@@ -86,7 +86,7 @@ func TestTransfer(t *testing.T) {
 				n.compact(250)
 			}
 			to.checkpoint()
-			to.write(10, 10, 10) // lost
+			to.write(10, 10, 10) // these writes are lost
 			again := start(t, to.fs.(*memfs.Mem).Crash(memfs.CrashRandom, 1))
 			same(t, "after a restart", again.summary(), from.summary())
 			again.close()
@@ -313,7 +313,7 @@ type failing struct{ err error }
 func (f failing) Write([]byte) (int, error) { return 0, f.err }
 func (f failing) Read([]byte) (int, error)  { return 0, f.err }
 
-// TestPace checks that pace is called for every byte before it is sent.
+// TestPace checks that the pace function is told about every byte before that byte is sent.
 func TestPace(t *testing.T) {
 	from := ahead(t)
 	s, release := from.state()
@@ -412,8 +412,8 @@ func TestAuthIsKept(t *testing.T) {
 	}
 }
 
-// TestLeaseCheckpointsStayWithKeelson checks that another Keelson member gets lease checkpoints, and that
-// a database, which etcd may read, has none.
+// TestLeaseCheckpointsStayWithKeelson checks that lease checkpoints are sent to another Keelson member, but
+// are left out of a database file, which etcd may read.
 func TestLeaseCheckpointsStayWithKeelson(t *testing.T) {
 	from := newNode(t)
 	from.small.leases.Checkpoint(77, 44)

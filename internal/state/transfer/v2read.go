@@ -14,13 +14,14 @@ import (
 	"keelson/internal/storage/etcddb"
 )
 
-// V2KeysWarning is logged when etcd's v2 store has keys of clients.
+// V2KeysWarning is logged when etcd's v2 store contains keys written by clients.
 const V2KeysWarning = "clients have written keys with etcd's v2 API; Keelson does not store v2 keys, and an etcd " +
 	"member loses them when it receives a snapshot from Keelson, so copy them to the v3 API before you migrate " +
 	"more members"
 
-// ReadV2Store adds the membership and the cluster version in a dump of etcd's v2 store to members.
-// The dump is the Data of a raft snapshot. hasKeys reports whether clients have stored v2 keys.
+// ReadV2Store reads the membership and the cluster version from a dump of etcd's v2 store, and adds them to the
+// given store. The dump is the Data field of a raft snapshot. The hasKeys result reports whether clients have
+// stored v2 keys.
 func ReadV2Store(dump []byte, members *membership.Store) (hasKeys bool, err error) {
 	var store struct {
 		Root struct {
@@ -52,7 +53,7 @@ func ReadV2Store(dump []byte, members *membership.Store) (hasKeys bool, err erro
 	return len(store.Root.Children.Keys.Children) > 0, nil
 }
 
-// child returns a child of n, or an empty node if there is none. n may be nil.
+// child returns the named child of n, or an empty node if there is none. The receiver may be nil.
 func (n *v2Node) child(name string) *v2Node {
 	if n == nil || n.Children[name] == nil {
 		return &v2Node{}
@@ -75,7 +76,7 @@ func readV2Member(name string, node *v2Node) (m membership.Member, err error) {
 	return m, err
 }
 
-// CorrectMembers updates the membership in a database with the one that etcd really uses.
+// CorrectMembers updates the membership in a database with the membership that etcd actually uses.
 //
 // etcd 3.5 takes the membership from its v2 store and keeps only an unreliable copy in the
 // database: many releases store a member once and then miss its attributes, new peer URLs and

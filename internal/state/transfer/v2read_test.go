@@ -12,7 +12,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// The database of etcd 3.5 misses changes to members, so the snapshot message has to win.
+// etcd 3.5's database misses changes to members, so the snapshot message has to take precedence.
 func TestMembersComeFromTheMessage(t *testing.T) {
 	from, to := ahead(t), behind(t)
 	body, m := from.db()

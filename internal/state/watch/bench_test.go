@@ -14,8 +14,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// benchStore shows a revision and has no history: benchmarks of live delivery
-// must not need one.
+// benchStore reports a revision but has no history, because benchmarks of live delivery must not need any.
 type benchStore struct{ revision int64 }
 
 func (b *benchStore) Acquire() SourceView    { return b }
@@ -27,7 +26,7 @@ func (b *benchStore) Scan(int64, int64, func(base.Event) bool) error {
 func (b *benchStore) KVAt(base.Revision) ([]byte, bool, error) { return nil, false, nil }
 func (b *benchStore) Release()                                 {}
 
-// newIdleHub is a hub without goroutines: the caller is the matcher.
+// newIdleHub returns a hub without goroutines. The caller acts as the matcher.
 func newIdleHub() *Hub {
 	return NewHub(Config{Source: (&benchStore{revision: 1}).Acquire, Clock: fakeclock.New(time.Unix(0, 0))})
 }
@@ -47,7 +46,7 @@ func takeQueued(tb testing.TB, s *Stream, want int) {
 	}
 }
 
-// One event for many watchers: matching, encoding, queueing, taking out.
+// This benchmark delivers one event to many watchers. It covers matching, encoding, queueing and dequeueing.
 func BenchmarkFanOut(b *testing.B) {
 	for _, c := range []struct{ streams, watchers int }{
 		{1, 1}, {1, 1000}, {1000, 1}, {100, 100}, {1, 10_000}, {10_000, 1},
@@ -78,7 +77,7 @@ func BenchmarkFanOut(b *testing.B) {
 	}
 }
 
-// serveQueued empties served streams the way their one sender does.
+// serveQueued empties served streams the way their shared sender does.
 func serveQueued(tb testing.TB, l *ReadyList, ready []*Stream, dst []Response, want int) []*Stream {
 	for got := 0; got < want; {
 		ready, _ = l.Wait(ready)
@@ -96,7 +95,7 @@ func serveQueued(tb testing.TB, l *ReadyList, ready []*Stream, dst []Response, w
 	return ready
 }
 
-// The same with a ready list and one sender for all streams.
+// This benchmark is like the previous one, but uses a ready list and a single sender for all streams.
 func BenchmarkFanOutServed(b *testing.B) {
 	for _, c := range []struct{ streams, watchers, events int }{
 		{1, 1000, 1}, {1000, 1, 1}, {1000, 1, 50}, {10_000, 1, 1},
@@ -131,7 +130,7 @@ func BenchmarkFanOutServed(b *testing.B) {
 	}
 }
 
-// The same with the real goroutines: a thousand senders wait for each event.
+// This benchmark delivers events with the real goroutines running. A thousand senders wait for each event.
 func BenchmarkFanOutThousandSenders(b *testing.B) {
 	h := newIdleHub()
 	h.Start()
@@ -163,8 +162,8 @@ func BenchmarkFanOutThousandSenders(b *testing.B) {
 	senders.Wait()
 }
 
-// What a write costs the applier, and the matcher, among 10,000 watchers that
-// it does not concern.
+// This benchmark measures what a write costs the applier and the matcher when there are 10,000 watchers
+// and the write matches none of them.
 func BenchmarkPublish(b *testing.B) {
 	for _, kind := range []string{"keys", "ranges"} {
 		h := newIdleHub()
@@ -226,7 +225,7 @@ func BenchmarkCreateCancel(b *testing.B) {
 	}
 }
 
-// History for many watchers of one start.
+// This benchmark reads history for many watchers that have the same start revision.
 func BenchmarkCatchUp(b *testing.B) {
 	store := newFakeStore()
 	for i := range 1000 {
@@ -257,9 +256,9 @@ func BenchmarkCatchUp(b *testing.B) {
 	}
 }
 
-// An event costs two allocations, its bytes and their shared owner, whatever
-// the number of receivers and however they are served; a write that concerns no
-// one costs none.
+// TestDeliveryAllocations checks that an event costs two allocations, for its bytes and for their shared
+// owner, regardless of how many receivers there are and how they are served. A write that matches no
+// watcher must not allocate.
 func TestDeliveryAllocations(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -312,7 +311,7 @@ func TestDeliveryAllocations(t *testing.T) {
 	}
 }
 
-// What an idle watcher, and an idle stream, keep on the heap.
+// TestIdleMemory checks how much heap an idle watcher and an idle stream retain.
 func TestIdleMemory(t *testing.T) {
 	const many = 10_000
 	measure := func(what string, limit int64, make func(h *Hub, l *ReadyList)) {
@@ -363,7 +362,7 @@ func TestIdleMemory(t *testing.T) {
 	})
 }
 
-// Ten thousand watchers on one stream, and ten thousand streams.
+// TestManyWatchers tests ten thousand watchers on one stream, as well as ten thousand streams.
 func TestManyWatchers(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		const many = 10_000

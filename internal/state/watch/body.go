@@ -7,14 +7,14 @@ import (
 )
 
 // body holds the events of a response as marshaled mvccpb.Event messages. It is immutable and shared
-// by all watchers that receive the same events. refs counts the queued responses that refer to it.
+// by all watchers that receive the same events. The refs field counts the queued responses that refer to it.
 type body struct {
 	events    [][]byte
-	bytes     int   // of all events
-	framing   int32 // bytes of their tags and lengths in a response
+	bytes     int   // total size of all events
+	framing   int32 // size of the events' tags and lengths in a response
 	refs      atomic.Int32
 	chargedTo *client   // the client whose historyBytes include this body, or nil
-	solo      [1][]byte // backing array of events if there is only one
+	solo      [1][]byte // backing array for the events field if there is only one event
 }
 
 // newBody returns the body of one event.
@@ -25,7 +25,7 @@ func newBody(event []byte) *body {
 	return b
 }
 
-// join returns one body with the events of parts.
+// join returns a single body that holds the events of all the given bodies.
 func join(parts []*body) *body {
 	if len(parts) == 1 {
 		return parts[0]
@@ -51,7 +51,7 @@ func (h *Hub) hold(b *body, n int32) {
 	}
 }
 
-// drop removes n references from b. Removing the last one releases its charge.
+// drop removes n references from b. Removing the last reference releases b's charge.
 func (h *Hub) drop(b *body, n int32) {
 	if n > 0 && b.refs.Add(-n) == 0 {
 		h.count(b, -int64(b.bytes))

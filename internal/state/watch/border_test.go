@@ -11,7 +11,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// revisionOf makes one revision of many events.
+// revisionOf creates one revision that has many events.
 func (h *harness) revisionOf(name string, events int) int64 {
 	changes := make([]change, events)
 	for i := range changes {
@@ -20,7 +20,7 @@ func (h *harness) revisionOf(name string, events int) int64 {
 	return h.write(changes...)
 }
 
-// whole takes what is queued for a stream and counts the events of each revision.
+// whole takes all queued responses from a stream and counts the events in each revision.
 func (h *harness) whole(s *Stream) map[int64]int {
 	h.t.Helper()
 	got := map[int64]int{}
@@ -52,7 +52,7 @@ func TestLongRevisionsInHistory(t *testing.T) {
 					h.revisionOf(fmt.Sprint(i), n)
 				}
 				h.settle()
-				for first := range sizes { // one begins at each revision
+				for first := range sizes { // one watcher starts at each revision
 					s := h.hub.NewStream(nil)
 					s.Create(CreateRequest{KeyRange: base.KeyRange{End: []byte{0}}, StartRev: int64(first) + 2})
 					got := h.whole(s)
@@ -99,7 +99,7 @@ func TestLongRevisionInGap(t *testing.T) {
 	}
 }
 
-// turningClock calls turn when it is asked for the time.
+// turningClock calls its turn function whenever it is asked for the time.
 type turningClock struct {
 	clock.Clock
 	turn func()

@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 )
 
-// A record that cannot be read cancels the watchers that need it, with its error, after everything
-// before it. The others continue. There is one log line.
+// TestBrokenHistory checks that watchers that need an unreadable record receive all earlier events and are
+// then canceled with the read error. Other watchers continue, and only one line is logged.
 func TestBrokenHistory(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
 	inBubble(t, Config{Logger: zap.New(core)}, func(h *harness) {
@@ -29,13 +29,13 @@ func TestBrokenHistory(t *testing.T) {
 		}
 		h.write(put("k", "c"))
 		h.expect(s, "1@7: k=c/7")
-		s.Cancel(0) // unknown by now
+		s.Cancel(0) // this ID is no longer known
 		s.Create(CreateRequest{KeyRange: single("x")})
 		h.expect(s, "2@7: created")
 	})
 }
 
-// A damaged previous value concerns only watchers that requested it.
+// TestBrokenPreviousValue checks that a damaged previous value affects only the watchers that requested it.
 func TestBrokenPreviousValue(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		h.write(put("k", "a")) // 2
@@ -62,7 +62,7 @@ func TestBrokenPreviousValueInHistory(t *testing.T) {
 		h.write(put("j", "2"), put("k", "b"), put("ka", "")) // 3
 		h.write(put("k", "c"))                               // 4
 		h.settle()
-		h.store.breakAt(2, 0, errBroken) // what k was before 3
+		h.store.breakAt(2, 0, errBroken) // the value of k before revision 3
 		s := h.hub.NewStream(nil)
 		for _, req := range []CreateRequest{
 			{KeyRange: prefix("j"), StartRev: 3, PrevKV: true},
@@ -113,8 +113,8 @@ func TestFetchedPreviousValue(t *testing.T) {
 	})
 }
 
-// A pass reads the gap to the matcher with the hub's lock held. It leaves damaged records there to the
-// next pass.
+// A pass holds the hub's lock while it reads the gap between its own position and the matcher's.
+// TestDamageInTheGap checks that damaged records in this gap are left for the next pass.
 func TestDamageInTheGap(t *testing.T) {
 	for _, damaged := range []int64{2, 5} { // the previous value, the event
 		inBubble(t, Config{}, func(h *harness) {

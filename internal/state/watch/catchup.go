@@ -11,15 +11,15 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// Limits of one catch-up pass. They keep a pass to about ten milliseconds and a few MiB, so that a long
-// history does not delay a short one, and clients receive events while the rest is being read.
+// These constants limit a catch-up pass to about ten milliseconds and a few MiB, so that a watcher with a long
+// history does not delay other watchers, and clients receive events while the rest is being read.
 const (
 	passWatchers  = 512      // watchers served together
 	passLookAhead = 4096     // unsynced watchers examined for a pass
 	passWindow    = 10_000   // maximum distance from the first watcher, in revisions
 	passEvents    = 10_000   // events read
 	passMatches   = 64 << 10 // events found, counted per watcher
-	passBytes     = 16 << 20 // bytes encoded, shared ones once
+	passBytes     = 16 << 20 // bytes encoded, counting shared bytes once
 
 	// A revision is always read as a whole. At most passWide collectors of a pass may receive more than
 	// wideEvents events from one revision; the others receive that revision in a later pass.
@@ -28,8 +28,8 @@ const (
 	// maxResponseRevisions limits the distinct revisions in one catch-up response.
 	maxResponseRevisions = 1000
 
-	// gapRevisions and gapEvents limit what a pass reads with Hub.mu held, to reach the matcher:
-	// about a millisecond.
+	// gapRevisions and gapEvents limit how much a pass reads with Hub.mu held in order to catch up with the
+	// matcher. Reading this much takes about a millisecond.
 	gapRevisions = 256
 	gapEvents    = 1024
 )
@@ -38,43 +38,43 @@ const (
 type pass struct {
 	hub        *Hub
 	view       SourceView
-	local      bool // view came from Config.LocalSource
+	local      bool // whether the view came from Config.LocalSource
 	collectors []*collector
 	set        matchSet
 	open       int // collectors that are not full
 	byWanted   map[wanted]*collector
 	chunk      int // bytes that fill a collector
 
-	events  int // read by the current scan
-	limit   int // of events for the current scan
+	events  int // events read by the current scan
+	limit   int // maximum number of events for the current scan
 	matches int
 	bytes   int
-	wide    int // collectors with more than wideEvents of a revision
+	wide    int // collectors with more than wideEvents events from one revision
 
-	// The revision being read; 0 between scans.
+	// These fields describe the revision being read. The main field is 0 between scans.
 	main    int64
 	touched []*collector
 	hits    []*group
-	stopped []*watcher // stopped by the current event, and still in set
-	last    *collector // the one queued last
+	stopped []*watcher // watchers stopped by the current event, but still in the match set
+	last    *collector // the most recently queued collector
 }
 
-// collector collects the next response of one watcher, from revision next on. When it is full, next
-// is where the following response starts.
+// collector collects the next response for one watcher, starting at the revision in its next field. Once the
+// collector is full, that field holds the revision at which the following response starts.
 type collector struct {
 	w         *watcher
-	source    *collector // the collector that does the work: itself, or an earlier equivalent one
+	source    *collector // the collector that does the work: this collector, or an earlier, equivalent collector
 	next      int64
-	found     []*body // single events
-	body      *body   // all of found, once queued
+	found     []*body // the collected events, one per body
+	body      *body   // all collected events joined together; set when they are queued
 	bytes     int
 	revisions int
-	whole     int // events of found whose revision is complete
+	whole     int // number of collected events whose revision is complete
 	full      bool
-	err       error // why the watcher's next event cannot be read; full is set then
+	err       error // why the watcher's next event cannot be read; if set, the full field is also set
 }
 
-// catchUp is the loop of a worker.
+// catchUp is the main loop of a catch-up worker.
 func (h *Hub) catchUp() {
 	for {
 		p := h.nextPass()
@@ -94,8 +94,8 @@ func (h *Hub) catchUp() {
 	}
 }
 
-// nextPass waits for unsynced watchers and returns a pass for some of them, nil after close. Unless
-// the pass is empty it holds a view.
+// nextPass waits for unsynced watchers and returns a pass for some of them, or nil if the hub is closed.
+// The pass holds a view unless it is empty.
 func (h *Hub) nextPass() *pass {
 	h.mu.Lock()
 	defer h.unlock()
@@ -107,7 +107,7 @@ func (h *Hub) nextPass() *pass {
 	}
 	p := &pass{hub: h, view: h.cfg.Source(), chunk: h.cfg.WatcherBytes / 2, byWanted: map[wanted]*collector{}}
 	if h.isFull() {
-		p.chunk = h.cfg.WatcherBytes / 64 // the total limit is reached: small steps
+		p.chunk = h.cfg.WatcherBytes / 64 // the total limit has been reached, so use small responses
 	}
 	compacted := max(h.compacted, p.view.CompactRevision())
 	h.fillLocked(p, compacted)
@@ -121,8 +121,8 @@ func (h *Hub) nextPass() *pass {
 	return p
 }
 
-// fillLocked moves unsynced watchers into p: the one that has waited longest, and others near its
-// revision.
+// fillLocked moves unsynced watchers into p. It takes the watcher that has waited longest, along with other
+// watchers near the same revision.
 func (h *Hub) fillLocked(p *pass, compacted int64) {
 	first := h.unsynced.first.next
 	looked := 0
@@ -168,16 +168,16 @@ func (p *pass) add(w *watcher) {
 	}
 }
 
-// wanted is equal for watchers that get the same response.
+// wanted is a map key that is equal for watchers that get the same response.
 type wanted struct {
 	keys     keySet
 	interest interest
 	next     int64
 }
 
-// scan collects the events of whole revisions up to to, until a limit is reached. It returns the
-// first revision not read. After an error that is the revision that could not be read, and none of
-// its events are collected.
+// scan collects the events of whole revisions in [from, to] until a limit is reached. It returns the
+// first revision that it did not read. After an error, this is the revision that could not be read, and
+// none of that revision's events are collected.
 func (p *pass) scan(from, to int64, limit int) (end int64, err error) {
 	p.events, p.limit, p.main = 0, limit, 0
 	end = to + 1
@@ -261,7 +261,7 @@ func (p *pass) match(ev *base.Event) {
 	p.stopped = p.stopped[:0]
 }
 
-// stop ends the response of a collector before the present revision.
+// stop ends a collector's response just before the current revision.
 func (p *pass) stop(l *collector) {
 	l.rollBack()
 	l.full, l.next = true, p.main
@@ -269,7 +269,7 @@ func (p *pass) stop(l *collector) {
 	p.stopped = append(p.stopped, l.w)
 }
 
-// endRevision completes the present revision, and closes the collectors that are full.
+// endRevision completes the current revision, and closes the collectors that are full.
 func (p *pass) endRevision() {
 	for _, l := range p.touched {
 		if l.full { // failed in this revision
@@ -295,8 +295,8 @@ func (l *collector) rollBack() {
 	l.found = l.found[:l.whole]
 }
 
-// finishPass queues what was found and sets the new state of each watcher. end is the first
-// revision not read. docs/internals/flow-watch.md explains why no event is lost or repeated.
+// finishPass queues the collected events and sets each watcher's new state. The end argument is the first
+// revision that was not read. See docs/internals/flow-watch.md for why no event is lost or repeated.
 func (h *Hub) finishPass(p *pass, end int64, err error) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -324,7 +324,7 @@ func (h *Hub) finishPass(p *pass, end int64, err error) {
 			h.toStarvedLocked(l.w)
 			continue
 		}
-		if !l.full && l.next <= end { // else the pass stopped before its part
+		if !l.full && l.next <= end { // if l.next > end, the pass stopped before reaching this watcher
 			l.next, l.err = end, err
 		}
 		h.placeLocked(l, compacted)
@@ -367,8 +367,8 @@ func (h *Hub) logUnreadable(p *pass, end int64) {
 	}
 }
 
-// queue queues the collected events as one response. Watchers with the same events share it, as
-// after a common loss of connection. It returns false if there is no memory for the response.
+// queue queues the collected events as one response. Watchers with the same events share the response, which
+// happens when they lose their connection together. It returns false if there is no memory for the response.
 func (p *pass) queue(w *watcher, l *collector, header int64) bool {
 	if len(l.found) == 0 {
 		return true

@@ -7,7 +7,7 @@ type client struct {
 	key          any
 	streams      int // guarded by Hub.mu
 	bytes        [memoryKinds]atomic.Int64
-	historyBytes atomic.Int64 // of responses from history that are not sent yet
+	historyBytes atomic.Int64 // size of the responses read from history that have not been sent yet
 }
 
 // memoryKind is a category of memory. Config.ClientsBytes limits each category separately.
@@ -27,7 +27,7 @@ const (
 	watcherBytes, controlBytes = 256, 128
 )
 
-// clientLocked returns the client of a new stream. A stream without a key has its own.
+// clientLocked returns the client for a new stream. A stream with a nil key gets a client of its own.
 func (h *Hub) clientLocked(key any) *client {
 	c := h.clients[key]
 	if c == nil {
@@ -40,7 +40,7 @@ func (h *Hub) clientLocked(key any) *client {
 	return c
 }
 
-// releaseClientLocked releases what a closed stream was charged. Stream.mu is held too.
+// releaseClientLocked releases the charges of a closed stream. Both Hub.mu and Stream.mu must be held.
 func (h *Hub) releaseClientLocked(s *Stream) {
 	for kind := range memoryKinds {
 		s.chargeLocked(kind, -s.charged[kind])
@@ -51,7 +51,7 @@ func (h *Hub) releaseClientLocked(s *Stream) {
 	}
 }
 
-// chargeLocked counts n more bytes for the client. Stream.mu is held.
+// chargeLocked charges n more bytes to the client. Stream.mu must be held.
 func (s *Stream) chargeLocked(kind memoryKind, n int) {
 	s.charged[kind] += n
 	s.client.bytes[kind].Add(int64(n))
@@ -73,8 +73,8 @@ func (s *Stream) fits(kind memoryKind, n int) bool {
 	return mine <= limit/guaranteedShare || mine <= limit/clientShare && all <= limit
 }
 
-// ChargeRequests counts n bytes of requests that the caller keeps for later. A negative n releases
-// them. Close releases all.
+// ChargeRequests charges the client for n bytes of requests that the caller is keeping for later. A negative
+// n releases the charge. Close releases all remaining charges.
 func (s *Stream) ChargeRequests(n int) { s.charge(ofRequests, n) }
 
 // IsOverLimit reports whether the client has too many requests, across all its streams, whose responses

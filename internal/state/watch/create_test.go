@@ -74,8 +74,8 @@ func TestCreateAnswers(t *testing.T) {
 	})
 }
 
-// The applier makes a revision readable before it publishes it. A client that
-// read it and then watches from now on must not see it again.
+// The applier makes a revision readable before publishing it to the hub. TestCreateAheadOfPublish checks that
+// a client that has read the revision and then starts a watch at the present does not see it again.
 func TestCreateAheadOfPublish(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		h.write(put("k", "a")) // 2
@@ -107,13 +107,13 @@ func TestCancel(t *testing.T) {
 		h.write(put("k", "b"))
 		h.expect(s, "0@1: created", "5@1: created", "0@2: k=a/2", "5@2: k=a/2", "0@2: canceled", "5@3: k=b/3")
 		s.Cancel(5)
-		s.Create(CreateRequest{KeyRange: single("z"), WatchID: 5}) // free again
+		s.Create(CreateRequest{KeyRange: single("z"), WatchID: 5}) // the ID is free again
 		h.write(put("k", "c"))
 		h.expect(s, "5@3: canceled", "5@3: created")
 	})
 }
 
-// A compacted watcher's id can be canceled, as clients do, and taken over.
+// TestCancelAfterCompaction checks that a compacted watcher's ID can be canceled, as clients do, or reused.
 func TestCancelAfterCompaction(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		h.write(put("k", "a"))
@@ -124,10 +124,10 @@ func TestCancelAfterCompaction(t *testing.T) {
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 2})
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 2, WatchID: 8})
 		h.expect(s, "0@3: created", "0@0: canceled compact=3", "8@3: created", "8@0: canceled compact=3")
-		s.Progress() // no watcher is left: nothing
+		s.Progress() // no watcher is left, so there is no response
 		s.Cancel(0)
 		s.Create(CreateRequest{KeyRange: single("k"), WatchID: 8})
-		s.Progress() // not held up by the dead
+		s.Progress() // canceled watchers do not block progress
 		h.expect(s, "0@3: canceled", "8@3: created", "-1@3: progress")
 		s.Cancel(8)
 		h.expect(s, "8@3: canceled")
@@ -176,11 +176,11 @@ func TestAnswersAreBounded(t *testing.T) {
 		if n := len(made); n != 4 {
 			t.Errorf("%d creates went through, the bound is 4", n)
 		}
-		s.Progress() // left out, not waiting
+		s.Progress() // dropped instead of waiting
 		if got := len(h.drainResponses(s)); got != 20 {
 			t.Errorf("got %d responses, want 20", got)
 		}
-		// Closing frees a request that waits.
+		// Closing unblocks a waiting request.
 		go func() {
 			for range 20 {
 				s.Refuse("no")

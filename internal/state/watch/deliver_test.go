@@ -33,7 +33,7 @@ func TestLiveDelivery(t *testing.T) {
 	})
 }
 
-// What a delete carries, to the byte: the key and the revision, nothing else.
+// TestDeleteEvent checks the exact bytes of a delete event, which contains only the key and the revision.
 func TestDeleteEvent(t *testing.T) {
 	ev := base.Event{
 		Delete: true,
@@ -55,13 +55,13 @@ func TestDeleteEvent(t *testing.T) {
 	}
 }
 
-// A previous value below the compaction is left out, also while its record is
-// still there.
+// TestPreviousValueCompacted checks that a previous value below the compact revision is omitted, even if
+// its record still exists.
 func TestPreviousValueCompacted(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		h.write(put("k", "a"))          // 2
 		h.write(put("k", "b"))          // 3
-		b4 := h.store.apply(del("k"))   // 4, the matcher has not heard of it
+		b4 := h.store.apply(del("k"))   // 4, not yet published to the matcher
 		h.store.apply(put("other", "")) // 5
 		h.compact(4)
 		s := h.hub.NewStream(nil)
@@ -71,8 +71,8 @@ func TestPreviousValueCompacted(t *testing.T) {
 	})
 }
 
-// An event that many want is encoded once, and once more with its previous
-// value; all responses share the bytes.
+// TestSharedBytes checks that an event that many watchers want is encoded only once without its previous
+// value and once with it, and that all responses share those bytes.
 func TestSharedBytes(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		h.write(put("k", "a"))
@@ -186,7 +186,7 @@ func TestHistoryInBigResponses(t *testing.T) {
 	})
 }
 
-// Many watchers of one start share the readings of history.
+// TestHistoryIsShared checks that watchers with the same start revision share their history scans.
 func TestHistoryIsShared(t *testing.T) {
 	inBubble(t, Config{Workers: 1}, func(h *harness) {
 		for i := range 50 {
@@ -194,7 +194,7 @@ func TestHistoryIsShared(t *testing.T) {
 		}
 		h.settle()
 		s := h.hub.NewStream(nil)
-		block := make(chan struct{}) // holds the worker until all are there
+		block := make(chan struct{}) // blocks the worker until all watchers exist
 		h.store.onScan = func(int64) { <-block }
 		for range 500 {
 			s.Create(CreateRequest{KeyRange: single("k"), StartRev: 2})

@@ -14,14 +14,14 @@
 //   - Publish and Compacted never wait for a watcher, the disk, or a lock held for long.
 //   - An event is encoded at most twice, with and without its previous value. All receivers share
 //     the bytes.
-//   - A synced watcher gets the revisions of one published batch in one response, or in a few if
-//     there are many. The header has the last of them.
-//   - When a stream is behind, the queued responses of a watcher are taken as one.
+//   - A synced watcher gets the revisions of one published batch in one response, or in a few responses
+//     if there are many revisions. The header holds the last revision in the response.
+//   - When a stream is behind, the queued responses of a watcher are merged into one response.
 //   - A progress message is queued after all events up to its revision.
 //   - Memory is limited: Config has limits for the inbox, one watcher, one stream, and all streams.
-//     Beyond them a watcher reads history instead. Slow watchers lose no events. A revision is never
-//     split, so one response may exceed a limit. pressure.go bounds that: it may end streams that do
-//     not read. client.go limits the watchers and unread control responses of a connection.
+//     Beyond these limits a watcher reads history instead, so slow watchers lose no events. A revision is
+//     never split, so one response may exceed a limit. pressure.go bounds the excess, and may end streams
+//     whose clients do not read. client.go limits the watchers and unread control responses of a connection.
 //
 // # Out of scope
 //
@@ -43,7 +43,7 @@
 //	 +------------------------------------------ synced <--- Create, start 0
 //	              queue full                                 or in the future
 //
-// If there is no memory for its next response, an unsynced or scanning watcher is starved until there is.
+// If there is no memory for its next response, an unsynced or scanning watcher is starved until memory is freed.
 //
 // # Goroutines
 //
@@ -55,7 +55,7 @@
 //
 // # Locks
 //
-// Hub.mu comes before Stream.mu. inbox.mu and ReadyList.mu come last. Views are taken and released
-// with Hub.mu held, so a Source must not block. A method that may have queued something releases
+// Hub.mu is acquired before Stream.mu, and inbox.mu and ReadyList.mu are acquired last. Views are taken and
+// released with Hub.mu held, so a Source must not block. A method that may have queued something releases
 // Hub.mu with Hub.unlock, which notifies the ready lists.
 package watch

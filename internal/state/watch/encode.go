@@ -44,7 +44,7 @@ func (r *prevReader) release() {
 	}
 }
 
-// sharedEvent holds an event's encodings, each made when first needed.
+// sharedEvent holds an event's encodings, each of which is built when it is first needed.
 type sharedEvent struct {
 	plain, withPrev *body
 }
@@ -67,7 +67,7 @@ func (s *sharedEvent) forInterest(i interest, ev *base.Event, r *prevReader) (*b
 	return s.withPrev, nil
 }
 
-// bytes returns the encoded bytes.
+// bytes returns the total size of the encodings built so far.
 func (s *sharedEvent) bytes() (n int) {
 	for _, b := range [...]*body{s.plain, s.withPrev} {
 		if b != nil {

@@ -10,7 +10,7 @@ import (
 	"keelson/internal/base"
 )
 
-// FuzzEncodeEvent compares the hand-made bytes with what protobuf makes.
+// FuzzEncodeEvent compares our handwritten encoder with the protobuf library.
 func FuzzEncodeEvent(f *testing.F) {
 	f.Add(false, int64(2), []byte("k"), []byte("v"), []byte("old"), false)
 	f.Add(true, int64(1)<<62, []byte("k"), []byte(nil), []byte("old"), true)
@@ -33,8 +33,8 @@ func FuzzEncodeEvent(f *testing.F) {
 		if err := proto.Unmarshal(raw, got); err != nil {
 			t.Fatal(err)
 		}
-		// A delete writes its key and revision even where they are zero values,
-		// so messages are compared, not bytes.
+		// The key and revision of a delete are encoded even if they are zero values,
+		// so we compare messages rather than bytes.
 		if !proto.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}

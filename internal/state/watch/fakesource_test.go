@@ -23,17 +23,16 @@ type change struct {
 func put(key, value string) change { return change{key: key, value: value} }
 func del(key string) change        { return change{key: key, delete: true} }
 
-// fakeStore is an in-memory multi-version store. Like the real one it makes
-// changes visible in a view first (apply) and leaves it to the test when the
-// hub hears of them.
+// fakeStore is an in-memory multi-version store. Like the real store, it first makes changes visible in a
+// view (see the apply method). The test decides when to publish them to the hub.
 type fakeStore struct {
 	mu        sync.Mutex
 	revision  int64
 	compacted int64
-	history   []base.Event // all of it, ascending; a view shows a prefix
+	history   []base.Event // the full history in ascending order; a view shows a prefix
 	latest    map[string]*mvccpb.KeyValue
 	values    map[base.Revision][]byte
-	unread    map[base.Revision]error // reading these fails
+	unread    map[base.Revision]error // revisions that cannot be read, and their errors
 	fetch     func()                  // if set, views that are not local call it instead of failing
 	onScan    func(rev int64)         // called, unlocked, before each event a scan yields
 	onAcquire func()                  // called, unlocked, when a view was acquired
@@ -52,7 +51,7 @@ func newFakeStore() *fakeStore {
 	}
 }
 
-// apply makes one revision of the changes and returns its batch.
+// apply applies the changes as one revision and returns its batch.
 func (f *fakeStore) apply(changes ...change) base.Batch {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -172,7 +171,7 @@ func (v *fakeView) Scan(from, to int64, yield func(base.Event) bool) error {
 		if err := v.read(ev.Rev); err != nil {
 			return err
 		}
-		// The bytes are good for this call only; what keeps them sees garbage.
+		// The bytes are only valid during this call. Code that retains them sees garbage.
 		scratch := append([]byte(nil), ev.KV...)
 		key := append([]byte(nil), ev.Key...)
 		ev.KV, ev.Key = scratch, key
@@ -190,7 +189,7 @@ func (v *fakeView) Scan(from, to int64, yield func(base.Event) bool) error {
 	return nil
 }
 
-// read returns the error of reading a record.
+// read returns the error, if any, that reading a record produces.
 func (v *fakeView) read(rev base.Revision) error {
 	v.store.mu.Lock()
 	err, fetch := v.store.unread[rev], v.store.fetch

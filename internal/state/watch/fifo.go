@@ -32,7 +32,8 @@ func (f *fifo[T]) front() *T { return &f.buf[f.head] }
 // at returns the value i places behind the oldest, valid until the next push or pop.
 func (f *fifo[T]) at(i int) *T { return &f.buf[(f.head+i)&(len(f.buf)-1)] }
 
-// pop removes the oldest value. An empty buffer with more than keep slots is freed.
+// pop removes the oldest value. If the buffer becomes empty and has more than the given number of slots, it
+// is freed.
 func (f *fifo[T]) pop(keep int) {
 	var zero T
 	f.buf[f.head] = zero

@@ -7,8 +7,8 @@ package watch
 //	taken    A5,6,7  B5,6,7    progress A8 B8
 //
 // Each response is linked to its watcher's next response. Responses that were merged into an earlier
-// one stay in the queue, empty, until they reach the front. No link crosses a control response, because
-// a client resumes at the revision of a progress message, and would receive events twice if they had
+// response stay in the queue, empty, until they reach the front. No link crosses a control response, because
+// a client resumes at the revision of a progress message, and would receive events twice if those events had
 // overtaken that message.
 
 const (
@@ -33,8 +33,8 @@ func (s *Stream) linkLocked(w *watcher) {
 	s.sinceControl = min(s.sinceControl, s.queue.len()) + 1
 }
 
-// gatherLocked adds later responses of the same watcher to r, which is the whole front response. r
-// stays within the limits of a round, and of a fragment. It returns the added bytes.
+// gatherLocked adds later responses of the same watcher to r, which must be the whole front response. It
+// keeps r within the size limits of a round and of a fragment, and returns the number of bytes added.
 func (s *Stream) gatherLocked(r *Response, taken *bodyRun) (added int) {
 	front := s.queue.front()
 	limit := min(roundBytes, s.hub.cfg.MaxFragmentBytes-fragmentOverheadBytes)

@@ -17,9 +17,8 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// harness is a hub on a fake store inside a synctest bubble: settle waits
-// until the hub has nothing left to do, and the bubble itself fails the test
-// when a goroutine is left over.
+// harness is a hub on a fake store inside a synctest bubble. Its settle method waits until the hub has
+// nothing left to do, and the bubble itself fails the test if a goroutine leaks.
 type harness struct {
 	t     *testing.T
 	store *fakeStore
@@ -74,8 +73,8 @@ func prefix(p string) base.KeyRange {
 
 func single(k string) base.KeyRange { return base.KeyRange{Key: []byte(k)} }
 
-// drain takes everything that is queued once the hub is at rest and prints it,
-// one response a line.
+// drain waits until the hub is idle, takes everything that is queued, and prints it with one response
+// per line.
 func (h *harness) drain(s *Stream) []string {
 	h.t.Helper()
 	var lines []string
@@ -101,7 +100,7 @@ func (h *harness) drainResponses(s *Stream) []Response {
 	}
 }
 
-// nextNow is Next that gives up once the hub is at rest and has nothing.
+// nextNow is like Next, but gives up once the hub is idle and nothing is queued.
 func nextNow(s *Stream) (r Response, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -115,14 +114,14 @@ func nextNow(s *Stream) (r Response, err error) {
 	return r, err
 }
 
-// expect compares what is queued with the wanted lines.
+// expect compares the queued responses with the expected lines.
 func (h *harness) expect(s *Stream, want ...string) {
 	h.t.Helper()
 	h.compare(h.drain(s), want)
 }
 
-// expectByWatcher is expect where the order between watchers is open, as it
-// is between workers that read history: lines are sorted by watcher.
+// expectByWatcher is like the expect method, but sorts the lines by watcher. Use it when the order between
+// watchers is unspecified, as it is when several workers read history.
 func (h *harness) expectByWatcher(s *Stream, want ...string) {
 	h.t.Helper()
 	h.compare(byWatcher(h.drain(s)), want)

@@ -23,16 +23,16 @@ var ErrClosed = errors.New("watch: closed")
 // Config holds a hub's dependencies and limits. A zero limit selects the default.
 type Config struct {
 	Source Source
-	// LocalSource is read with the hub's lock held. Its views must fail rather than wait for another
-	// member. What fails there is read again from Source, without the lock. nil means Source.
+	// LocalSource is read with the hub's lock held, so its views must fail rather than wait for another
+	// member. A read that fails is retried on Source, without the lock. If LocalSource is nil, Source is used.
 	LocalSource Source
 
 	Clock  clock.Clock
 	Logger *zap.Logger
-	// Rand is for the jitter of progress messages, used under the hub's lock. nil means no jitter.
+	// Rand adds jitter to progress messages, and is used under the hub's lock. If it is nil, there is no jitter.
 	Rand *rand.Rand
 
-	// InboxBytes limits the batches that are not matched yet.
+	// InboxBytes limits the size of the batches that have not been matched yet.
 	InboxBytes int
 	// WatcherBytes, StreamBytes and TotalBytes limit the events queued for one watcher, one stream
 	// and all streams. Bytes shared by several watchers count once for their stream and once for
@@ -41,14 +41,15 @@ type Config struct {
 	StreamBytes  int
 	TotalBytes   int64
 	// ClientsBytes limits the memory for all clients' watchers and, separately, for their queued control
-	// responses. One client may hold a quarter. Beyond that, creates are rejected or IsOverLimit is true.
+	// responses. One client may hold a quarter of it. Beyond the limit, create requests are rejected or
+	// IsOverLimit reports true.
 	ClientsBytes int64
 	// MaxFragmentBytes limits a fragment of a response.
 	MaxFragmentBytes int
 	// MaxControlResponses limits the control responses queued for a stream. At the limit, further requests wait.
 	MaxControlResponses int
-	// ProgressInterval is the time between progress messages of a watcher without events. Each
-	// stream adds up to a tenth.
+	// ProgressInterval is the time between progress messages for a watcher that has no events. Each
+	// stream adds up to 10% of jitter.
 	ProgressInterval time.Duration
 	// Workers is the number of goroutines that read history.
 	Workers int
@@ -56,8 +57,8 @@ type Config struct {
 
 // Default limits. The inbox holds about 60,000 changes of 512 bytes, a second or more of writes at
 // full speed. A watcher may have some 2,000 such events queued, far more than a healthy client has.
-// A stream may have four times what a transport buffers. Two workers read history as fast as
-// watchers take it.
+// A stream may queue four times as much as a transport buffers. Two workers are enough to read history as
+// fast as watchers consume it.
 const (
 	defaultInboxBytes          = 32 << 20
 	defaultWatcherBytes        = 1 << 20
@@ -108,11 +109,11 @@ type Hub struct {
 	done  chan struct{}
 	tasks sync.WaitGroup
 
-	// Counters, see Stats.
+	// These are counters; see Stats.
 	watchers     atomic.Int64
 	slowWatchers atomic.Int64
 	queuedEvents atomic.Uint64
-	queuedBytes  atomic.Int64              // of the response bodies that are queued or being sent, each counted once
+	queuedBytes  atomic.Int64              // size of the bodies that are queued or being sent, each counted once
 	clientsBytes [memoryKinds]atomic.Int64 // sums of client.bytes
 
 	mu             lockorder.Mutex[lockorder.WatchHub]
@@ -126,15 +127,15 @@ type Hub struct {
 	clients              map[any]*client
 	retriedAt, checkedAt time.Time   // see handlePressure
 	matching             matchSet    // the synced watchers, by key
-	synced               watcherList // the same watchers as matching
+	synced               watcherList // the same watchers as in the matching field
 	unsynced             watcherList
 	paused               watcherList
 	starved              watcherList
-	progressAsked        []*Stream // waiting for matched to reach their askedAt
+	progressAsked        []*Stream // streams waiting for the matcher to reach their askedAt revision
 	ticks                tickHeap
-	staged               []*ReadyList // to notify when the lock is released
+	staged               []*ReadyList // lists to notify when the lock is released
 
-	ticksChanged chan struct{} // one token, for the timekeeper
+	ticksChanged chan struct{} // wakes the timekeeper; holds one token
 	round        round         // owned by the matcher
 }
 
@@ -205,11 +206,11 @@ func (h *Hub) Compacted(rev int64) { h.inbox.putCompacted(rev) }
 type Stats struct {
 	Streams       int64
 	Watchers      int64
-	SlowWatchers  int64  // not synced
-	PendingEvents int64  // queued, counted for each receiver
-	PendingBytes  int64  // of queued responses
-	InboxBytes    int64  // published and not matched yet
-	QueuedEvents  uint64 // since the start, counted for each receiver
+	SlowWatchers  int64  // watchers that are not synced
+	PendingEvents int64  // events currently queued, counted once per receiver
+	PendingBytes  int64  // size of the queued responses
+	InboxBytes    int64  // bytes published but not matched yet
+	QueuedEvents  uint64 // events queued since startup, counted once per receiver
 }
 
 // Stats returns the current counters. They are not read atomically.
@@ -234,8 +235,8 @@ func (h *Hub) Stats() Stats {
 	}
 }
 
-// present returns the revision and the compaction revision that a client can have seen. The view
-// may be ahead of the published batches: the applier publishes it first.
+// present returns the latest revision and compact revision that a client may have seen. The view
+// may be ahead of the published batches, because the applier publishes the view first.
 func (h *Hub) present() (revision, compacted int64) {
 	view := h.cfg.Source()
 	revision, compacted = view.Revision(), view.CompactRevision()
@@ -243,7 +244,7 @@ func (h *Hub) present() (revision, compacted int64) {
 	return max(revision, h.inbox.published.Load()), compacted
 }
 
-// skipLocked advances matched over batches that were skipped because there were no watchers.
+// skipLocked advances h.matched past batches that were skipped because there were no watchers.
 func (h *Hub) skipLocked() {
 	if skipped := h.inbox.skipped(); skipped > h.matched {
 		h.jumpLocked(skipped)

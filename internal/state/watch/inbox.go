@@ -21,7 +21,7 @@ type inbox struct {
 
 	mu struct {
 		sync.Mutex
-		filled    sync.Cond // batches, compacted or closed changed
+		filled    sync.Cond // signaled when the batches, compacted or closed field changes
 		batches   fifo[sizedBatch]
 		bytes     int
 		compacted int64 // newest compaction not yet taken; 0 if none
@@ -44,8 +44,8 @@ func newInbox(limitBytes int, watchers *atomic.Int64) *inbox {
 	return q
 }
 
-// put appends b. It never waits for the matcher. Without watchers it skips b: a new watcher is
-// counted before it reads what was skipped.
+// put appends b without ever waiting for the matcher. If there are no watchers, it skips b. This is safe
+// because a new watcher is counted before it checks which revisions were skipped.
 func (q *inbox) put(b base.Batch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -80,8 +80,8 @@ func (q *inbox) putCompacted(rev int64) {
 	q.mu.filled.Signal()
 }
 
-// take waits for the next batch, a compaction, or both. Without a batch b is empty. It returns
-// false after close.
+// take waits for the next batch, a compaction, or both. If there is no batch, b is empty. It returns
+// false once the inbox is closed.
 func (q *inbox) take() (b base.Batch, compacted int64, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

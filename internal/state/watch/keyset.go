@@ -6,10 +6,10 @@ import (
 	"keelson/internal/base"
 )
 
-// keySet is a base.KeyRange in one string, which the indexes of watchers share.
+// keySet is a base.KeyRange stored in a single string, which the watcher indexes share.
 type keySet struct {
 	key string
-	end string // "" is exactly key, "\x00" is everything from key on
+	end string // "" selects just the key; "\x00" selects the key and all keys after it
 }
 
 const fromKey = "\x00"
@@ -25,7 +25,7 @@ func newKeySet(r base.KeyRange) keySet {
 
 func (k keySet) isSingle() bool { return k.end == "" }
 
-// bounds returns [lo, hi) of an interval; "" is no upper bound.
+// bounds returns the range as an interval [lo, hi). An empty hi means that there is no upper bound.
 func (k keySet) bounds() (lo, hi string) {
 	if k.end == fromKey {
 		return k.key, ""

@@ -2,7 +2,7 @@ package watch
 
 import "keelson/internal/base"
 
-// match is the loop of the matcher.
+// match is the main loop of the matcher.
 func (h *Hub) match() {
 	for {
 		b, compacted, ok := h.inbox.take()
@@ -47,12 +47,12 @@ func (h *Hub) matchSomeLocked(events []base.Event) []base.Event {
 		}
 		if main > r.upTo+1 { // missing revisions: synced watchers read them from history
 			if r.upTo > h.matched {
-				break // queue what was found before
+				break // first queue the events found so far
 			}
 			h.jumpLocked(main - 1)
 			r.upTo = main - 1
 		}
-		if main > r.upTo { // skip what the first view showed
+		if main > r.upTo { // skip revisions that the initial view already included
 			h.findLocked(main, events[:n])
 			r.upTo = main
 		}
@@ -67,8 +67,8 @@ func (h *Hub) matchSomeLocked(events []base.Event) []base.Event {
 	return events
 }
 
-// jumpLocked sets matched to rev without matching. Watchers that need the revisions between read
-// them from history.
+// jumpLocked sets h.matched to rev without matching any events. Watchers that need the skipped revisions
+// read them from history.
 func (h *Hub) jumpLocked(rev int64) {
 	for w := h.synced.first; w != nil; {
 		following := w.newer
@@ -111,7 +111,7 @@ func (h *Hub) findLocked(main int64, events []base.Event) {
 	}
 }
 
-// shedLocked makes the watchers of a group unsynced at revision main, which the round is matching.
+// shedLocked makes the watchers of a group unsynced at the given revision, which the round is matching.
 func (h *Hub) shedLocked(c *chain, main int64) {
 	if c.failedAt == 0 {
 		h.round.fail(c, main)
@@ -126,7 +126,7 @@ func (h *Hub) shedLocked(c *chain, main int64) {
 	*c = chain{group: c.group}
 }
 
-// queueFoundLocked queues what the round found.
+// queueFoundLocked queues the events that the round found.
 func (h *Hub) queueFoundLocked() {
 	r := &h.round
 	for i := range r.touched {
@@ -183,8 +183,8 @@ func (h *Hub) queueChainLocked(c *chain) {
 	r.full, r.late = r.full[:0], r.late[:0]
 }
 
-// queueLateLocked queues the part of a group's response from w.next on. The watcher starts in the
-// future, or history has brought it ahead of the matcher.
+// queueLateLocked queues the part of a group's response that starts at w.next. It is used for a watcher that
+// starts at a future revision, or that has moved ahead of the matcher by reading history.
 func (h *Hub) queueLateLocked(w *watcher, first int32, header int64) {
 	first = h.round.rest(first, w.next)
 	if first == 0 {
@@ -217,8 +217,8 @@ func (h *Hub) failChainLocked(c *chain) {
 	}
 }
 
-// applyCompaction cancels the watchers that wait for history below rev. Those in a pass have a view
-// with that history, and are checked after the pass.
+// applyCompaction cancels the watchers that are waiting for history below rev. Watchers in a pass have a view
+// that includes that history, and are checked after the pass.
 func (h *Hub) applyCompaction(rev int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -235,15 +235,16 @@ func (h *Hub) applyCompaction(rev int64) {
 	h.notifyReadyLocked()
 }
 
-// cancelCompactedLocked cancels a watcher whose next events are compacted. Its id stays known until
-// the client cancels it, because clients do so and wait for the response. A create may reuse the id.
+// cancelCompactedLocked cancels a watcher whose next events have been compacted. Its ID stays known until the
+// client cancels it, because clients send a cancel request and wait for the response. A create request may
+// reuse the ID.
 func (h *Hub) cancelCompactedLocked(w *watcher, compacted int64) {
 	h.toCanceledLocked(w)
 	w.stream.pushControl(Response{WatchID: w.id, Canceled: true, CompactRevision: compacted})
 }
 
-// failLocked cancels w because its next event cannot be read. The header has the revision up to
-// which w got all events.
+// failLocked cancels w because its next event cannot be read. The response header holds the revision up to
+// which w has received all events.
 func (h *Hub) failLocked(w *watcher, err error) {
 	h.toCanceledLocked(w)
 	w.stream.removeLocked(w.id)

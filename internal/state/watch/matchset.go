@@ -2,7 +2,7 @@ package watch
 
 import "keelson/internal/base"
 
-// interest is the options by which watchers of the same keys differ.
+// interest is the set of options in which watchers of the same keys can differ.
 type interest uint8
 
 const (
@@ -19,12 +19,12 @@ func (i interest) wants(ev *base.Event) bool {
 	return i&withoutPuts == 0
 }
 
-// group is the watchers with equal keys and interest. They want the same events, so the matcher
-// works with groups. slot in watcher makes removal O(1).
+// group is a set of watchers with the same keys and interest. They want the same events, so the matcher
+// works with groups. Each watcher records its index in watcher.slot, which makes removal O(1).
 type group struct {
 	watchers []*watcher
 	sibling  *group // group of the same keys with another interest
-	found    int32  // index+1 of its chain in the matcher's round; 0: none
+	found    int32  // index+1 of the group's chain in the matcher's round, or 0 if it has none
 	interest interest
 }
 
@@ -33,7 +33,7 @@ func (g *group) add(w *watcher) {
 	g.watchers = append(g.watchers, w)
 }
 
-// remove removes w. A much smaller group frees memory.
+// remove removes w. If the group has shrunk considerably, its unused memory is freed.
 func (g *group) remove(w *watcher) {
 	last := len(g.watchers) - 1
 	moved := g.watchers[last]
@@ -46,10 +46,10 @@ func (g *group) remove(w *watcher) {
 	w.group = nil
 }
 
-// groups are the groups of the same keys, by ascending interest. Usually there is one.
+// groups lists the groups that watch the same keys, in ascending order of interest. Usually there is only one.
 type groups struct{ first *group }
 
-// of returns the group of an interest. It creates a missing one.
+// of returns the group for the given interest, creating it if necessary.
 func (gs *groups) of(i interest) *group {
 	p := &gs.first
 	for *p != nil && (*p).interest < i {
@@ -61,7 +61,7 @@ func (gs *groups) of(i interest) *group {
 	return *p
 }
 
-// remove removes w from its group, and the group if it is empty.
+// remove removes w from its group, and removes the group if it is now empty.
 func (gs *groups) remove(w *watcher) {
 	g := w.group
 	g.remove(w)
@@ -83,7 +83,7 @@ func (gs *groups) appendTo(dst []*group) []*group {
 	return dst
 }
 
-// matchSet finds the watchers of a key: a map for single keys, a tree for ranges. A watcher is in
+// matchSet finds the watchers of a key. It uses a map for single keys and a tree for ranges. A watcher is in
 // at most one set.
 type matchSet struct {
 	exact  map[string]groups
@@ -126,7 +126,7 @@ func (m *matchSet) remove(w *watcher) {
 	}
 }
 
-// appendMatches appends the groups of key to dst.
+// appendMatches appends the groups that watch the given key to dst.
 func (m *matchSet) appendMatches(dst []*group, key []byte) []*group {
 	gs := m.exact[string(key)]
 	return m.ranges.root.appendMatches(gs.appendTo(dst), key)

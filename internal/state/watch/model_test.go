@@ -24,10 +24,9 @@ var (
 	modelSeeds = flag.Int("watch.seeds", 6, "number of seeds the model test runs")
 )
 
-// TestModel runs random clients against a random writer, all goroutines free
-// to interleave, and checks for every watcher that what it received is exactly
-// what history holds: ordered, unique, whole revisions, nothing missing up to
-// each progress message and up to the end.
+// TestModel runs random clients against a random writer, with all goroutines free to interleave. It checks
+// that every watcher receives exactly what the history holds: in order, without duplicates, in whole
+// revisions, and with nothing missing before each progress message or at the end.
 func TestModel(t *testing.T) {
 	if *modelSeed != 0 {
 		runModel(t, *modelSeed)
@@ -44,7 +43,7 @@ type model struct {
 	store *fakeStore
 	hub   *Hub
 
-	created atomic.Int64 // watchers ever asked for
+	created atomic.Int64 // total number of watchers requested
 }
 
 func runModel(t *testing.T, seed uint64) {
@@ -90,9 +89,9 @@ func runModel(t *testing.T, seed uint64) {
 	close(stop)
 	writer.Wait()
 
-	// A last write under a key everyone can wait for: its own watcher on each
-	// stream is the sign that the live path is at the end; slower watchers are
-	// waited for through manual progress, which is given only when all are live.
+	// Make a final write to a key that every client can wait for. Each stream has a dedicated watcher on this
+	// key, which shows when live delivery has reached the end. We wait for slower watchers with progress
+	// requests, which only get a response once all watchers are synced.
 	final := m.publish(put("zz-final", "end"))
 	for _, s := range streams {
 		s.finish(final)
@@ -129,9 +128,8 @@ func (m *model) publish(changes ...change) int64 {
 	return b.Revision
 }
 
-// write makes n revisions, in batches of several, with compactions and ticks
-// of the clock between them. Now and then the hub hears late, or never, which
-// is what a snapshot looks like.
+// write creates n revisions in small batches, with compactions and clock ticks in between. Occasionally a
+// batch reaches the hub late or not at all, which is what installing a snapshot looks like.
 func (m *model) write(rng *rand.Rand, clk *fakeclock.Clock, n int) {
 	alive := map[string]bool{}
 	for i := 0; i < n; {
@@ -177,12 +175,11 @@ func (m *model) write(rng *rand.Rand, clk *fakeclock.Clock, n int) {
 	}
 }
 
-// checkBounds holds the queues against the budgets: the total, and for every
-// watcher the response that may overshoot it. Batches of this test are below
-// four kilobytes, encoded twice at most.
+// checkBounds checks the queues against their budget, which is the total limit plus one overshooting
+// response per watcher. The batches in this test are under four kilobytes and are encoded at most twice.
 func (m *model) checkBounds() {
 	st, cfg := m.hub.Stats(), m.hub.cfg
-	watchers := m.created.Load() // what was queued for a canceled one stays queued
+	watchers := m.created.Load() // responses queued for a canceled watcher stay queued
 	limit := cfg.TotalBytes + watchers*int64(cfg.WatcherBytes/2+8192)
 	if st.PendingBytes > limit {
 		m.t.Errorf("seed %d: %d bytes queued, the bound for %d watchers is %d", m.seed, st.PendingBytes, watchers, limit)
@@ -208,11 +205,11 @@ type modelStream struct {
 
 type modelWatcher struct {
 	req       CreateRequest
-	first     int64 // first revision it must see
-	header    int64 // of the created response
+	first     int64 // first revision that the watcher must see
+	header    int64 // header revision of the "created" response
 	got       []*mvccpb.Event
 	partial   bool  // in the middle of fragments
-	progress  int64 // highest progress; later events must be above
+	progress  int64 // highest progress revision; later events must be above it
 	ended     bool
 	compacted int64
 }
@@ -221,7 +218,7 @@ func (s *modelStream) fail(format string, args ...any) {
 	s.model.t.Errorf("seed %d: %s", s.model.seed, fmt.Sprintf(format, args...))
 }
 
-// request makes random requests until stop.
+// request makes random requests until it is told to stop.
 func (s *modelStream) request(rng *rand.Rand, stop chan struct{}) {
 	for n := 0; ; n++ {
 		select {
@@ -275,7 +272,7 @@ func (s *modelStream) request(rng *rand.Rand, stop chan struct{}) {
 	}
 }
 
-// finish waits until the stream has a progress message at final.
+// finish waits until the stream has a progress message at the final revision.
 func (s *modelStream) finish(final int64) {
 	s.s.Create(s.addFinal())
 	s.mu.Lock()
@@ -293,8 +290,8 @@ func (s *modelStream) addFinal() CreateRequest {
 	return req
 }
 
-// receive is the stream's sender. Once the writer is done it asks for progress
-// until it gets the final revision; watchers of the future are canceled then.
+// receive acts as the stream's sender. Once the writer is done, it requests progress until it gets the final
+// revision, and cancels watchers that start at a future revision.
 func (s *modelStream) receive() {
 	defer s.s.Close()
 	for n := 0; ; n++ {
@@ -304,7 +301,7 @@ func (s *modelStream) receive() {
 		s.mu.Unlock()
 		if final != 0 && !s.settleFuture(final) {
 			s.s.Progress()
-			// Progress may be withheld; come back rather than wait for ever.
+			// Progress may be withheld, so retry instead of waiting forever.
 			go func() {
 				for range 100 {
 					runtime.Gosched()
@@ -335,7 +332,7 @@ func (s *modelStream) receive() {
 	}
 }
 
-// serve is the one sender of the streams that l names.
+// serve acts as the shared sender for the streams that the ready list l returns.
 func (m *model) serve(l *ReadyList, rng *rand.Rand) {
 	dst := make([]Response, 8)
 	var ready []*Stream
@@ -369,10 +366,10 @@ func (m *model) serve(l *ReadyList, rng *rand.Rand) {
 	}
 }
 
-// Stalled implements Owner. The model's streams are slow on purpose, and go on.
+// Stalled implements Owner. The model's streams are slow on purpose, so they keep running.
 func (*modelStream) Stalled() {}
 
-// ask does the asking of receive for a stream that serve receives for.
+// ask requests progress in the same way as the receive method, for a stream that the serve method handles.
 func (s *modelStream) ask() {
 	defer s.s.Close()
 	for {
@@ -391,8 +388,8 @@ func (s *modelStream) ask() {
 	}
 }
 
-// settleFuture cancels watchers that start after final; they would hold back
-// progress for ever. It reports whether it canceled one.
+// settleFuture cancels watchers that start after the final revision, because they would hold back
+// progress forever. It reports whether it canceled any watcher.
 func (s *modelStream) settleFuture(final int64) bool {
 	s.mu.Lock()
 	var id int64
@@ -410,7 +407,7 @@ func (s *modelStream) settleFuture(final int64) bool {
 	return found
 }
 
-// take checks one response and notes it; true means that all is received.
+// take checks and records one response. It returns true once everything has been received.
 func (s *modelStream) take(r Response, final int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -506,7 +503,7 @@ func (s *modelStream) takeEvents(w *modelWatcher, r Response) {
 	w.partial = r.Fragment
 }
 
-// expected is what the watcher should have received up to rev.
+// expected returns the events that the watcher should have received up to rev.
 func (m *model) expected(w *modelWatcher, rev int64) []base.Event {
 	m.store.mu.Lock()
 	defer m.store.mu.Unlock()
@@ -544,13 +541,13 @@ func (s *modelStream) check(final int64) {
 	}
 }
 
-// needsNothingBelow reports whether the watcher had surely passed the
-// compaction: it had received something at or above it.
+// needsNothingBelow reports whether the watcher is known to have passed the compaction, because it has
+// received something at or above the compact revision.
 func (s *modelStream) needsNothingBelow(w *modelWatcher, want []base.Event) bool {
 	return len(w.got) > 0 && want[len(w.got)-1].Rev.Main >= w.compacted
 }
 
-// compare checks that what w got is a prefix of want, value by value.
+// compare checks, value by value, that the events that w received are a prefix of the expected events.
 func (s *modelStream) compare(w *modelWatcher, want []base.Event) {
 	if len(w.got) > len(want) {
 		s.fail("watcher %+v: %d events, history has only %d", w.req, len(w.got), len(want))

@@ -8,19 +8,19 @@ type Response struct {
 	HeaderRevision  int64 // 0 if compaction canceled the watcher
 	Created         bool
 	Canceled        bool
-	Fragment        bool // the next response continues this one
+	Fragment        bool // the next response is a continuation of this response
 	Shared          bool // Events need no copy: they stay charged to the hub until the next response is taken
 	CompactRevision int64
 	CancelReason    string
-	// Events are marshaled mvccpb.Event messages. They are immutable, shared, and may be kept.
+	// Events are marshaled mvccpb.Event messages. They are immutable and shared, and the caller may retain them.
 	Events [][]byte
-	// EventBytes is their size in a WatchResponse, with tags and lengths.
+	// EventBytes is the size of Events in a WatchResponse, including tags and lengths.
 	EventBytes int
 }
 
-// Next waits for the stream's next response. The error is ctx's or ErrClosed. One goroutine at a
-// time may call it, and only for streams without a ReadyList. Call it only after the previous response
-// has been sent.
+// Next waits for the stream's next response. It fails only with the context's error or ErrClosed. Only one
+// goroutine at a time may call it, and only for streams without a ReadyList. Call it only after the previous
+// response has been sent.
 func (s *Stream) Next(ctx context.Context) (Response, error) {
 	var one [1]Response
 	for {

@@ -3,11 +3,11 @@ package watch
 import "time"
 
 // A revision is never split, so a single response may be arbitrarily large, and each watcher that reads
-// history may get a different one. While the responses of all streams exceed Config.TotalBytes:
+// history may get a different response. While the responses of all streams exceed Config.TotalBytes:
 //
 //   - a client gets a response from history only within its own share. Its other watchers are
 //     starved: they wait without holding memory
-//   - streams that do not read are ended, so that the wait ends
+//   - streams whose clients do not read are ended, so that starved watchers can eventually continue
 
 const (
 	// Each client may always hold 1/historyShare of Config.TotalBytes, 8 MiB by default.
@@ -17,7 +17,7 @@ const (
 	retryInterval = 100 * time.Millisecond
 	// stallTime is how long a stream may take to send what it has queued.
 	stallTime = time.Minute
-	// largeBytes is the size from which a response is Shared.
+	// largeBytes is the minimum size at which a response is marked as Shared.
 	largeBytes = 16 << 10
 )
 
@@ -28,8 +28,8 @@ func (h *Hub) admits(w *watcher, bytes int64) bool {
 	return !h.isFull() || w.stream.client.historyBytes.Load()+bytes <= h.cfg.TotalBytes/historyShare
 }
 
-// handlePressure retries starved watchers and ends stalled streams. It returns the time until it is due
-// again, 0 if there is no pressure. The timekeeper calls it.
+// handlePressure retries starved watchers and ends stalled streams. It returns the time until it should run
+// again, or 0 if there is no memory pressure. The timekeeper calls it.
 func (h *Hub) handlePressure() time.Duration {
 	now := h.cfg.Clock.Now()
 	var stalled []*Stream
@@ -78,7 +78,7 @@ func (s *Stream) checkStalled() (stalled bool) {
 	return stalled
 }
 
-// sentLocked releases the responses that were taken before.
+// sentLocked releases the responses from earlier calls to the take method, which have now been sent.
 func (s *Stream) sentLocked() {
 	for _, b := range s.sending {
 		s.hub.drop(b, 1)

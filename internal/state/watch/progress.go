@@ -44,9 +44,9 @@ func (h *Hub) queueRequestedProgressLocked() {
 	h.progressAsked = waiting
 }
 
-// queueProgressLocked queues the stream's progress message if all watchers allow it. All events up
-// to matched are queued before it. Compacted watchers do not count. If too many control responses are
-// queued, the message is dropped.
+// queueProgressLocked queues the stream's progress message if all watchers allow it. All events up to
+// h.matched are already queued ahead of the message. Compacted watchers do not count. If too many control
+// responses are queued, the message is dropped.
 func (h *Hub) queueProgressLocked(s *Stream) {
 	if s.active == 0 || s.slow > 0 || !s.reachedStartsLocked() {
 		return
@@ -58,8 +58,8 @@ func (h *Hub) queueProgressLocked(s *Stream) {
 	}
 }
 
-// reachedStartsLocked reports whether all watchers have reached their start. Those that have
-// are dropped from ahead.
+// reachedStartsLocked reports whether all watchers have reached their start revision. Watchers that have
+// reached it are removed from s.ahead.
 func (s *Stream) reachedStartsLocked() bool {
 	for n := len(s.ahead); n > 0; n-- {
 		if w := s.ahead[n-1]; w.state != canceled && w.progressAt > s.hub.matched {

@@ -25,7 +25,7 @@ func TestManualProgress(t *testing.T) {
 		h.expect(s, "0@3: k=1/3", "-1@3: progress")
 
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 5})
-		s.Progress() // a watcher of the future: nothing, ever
+		s.Progress() // a watcher starts in the future, so this request never gets a response
 		h.write(put("x", "2"))
 		h.expect(s, "1@3: created")
 		h.write(put("x", "3"))
@@ -37,7 +37,7 @@ func TestManualProgress(t *testing.T) {
 			h.write(put("k", strings.Repeat("v", 100)))
 		}
 		h.settle()
-		s.Progress() // a slow watcher: nothing
+		s.Progress() // a watcher is slow, so there is no response
 		for _, line := range h.drain(s) {
 			if strings.Contains(line, "progress") {
 				t.Errorf("got %s", line)
@@ -67,7 +67,7 @@ func TestManualProgressIsShared(t *testing.T) {
 	})
 }
 
-// sender is what an RPC handler does: it takes responses as they come.
+// sender acts like an RPC handler: it takes responses as they arrive.
 func (h *harness) sender(s *Stream) (got func() string) {
 	lines := make(chan string, 100_000)
 	go func() {
@@ -106,11 +106,11 @@ func TestPeriodicProgress(t *testing.T) {
 		s.Create(CreateRequest{KeyRange: single("k")})
 		s.Create(CreateRequest{KeyRange: single("k"), ProgressNotify: true, StartRev: 5})
 		check("0@2: created", "1@2: created", "2@2: created")
-		h.clock.Advance(7 * time.Second) // ten after the stream was opened
+		h.clock.Advance(7 * time.Second) // ten seconds after the stream was opened
 		check("0@2: progress")
 		h.write(put("k", "1"))
 		check("0@3: k=1/3", "1@3: k=1/3")
-		h.clock.Advance(10 * time.Second) // it had an event
+		h.clock.Advance(10 * time.Second) // the watcher had an event in this interval
 		check()
 		h.write(put("x", "")) // 4
 		h.settle()
@@ -125,8 +125,8 @@ func TestPeriodicProgress(t *testing.T) {
 	})
 }
 
-// A sender that never rests keeps its progress timer, and one that does not
-// take them out does not pile progress messages up.
+// TestPeriodicProgressOfBusySender checks that a sender that is never idle keeps its progress timer, and
+// that progress messages do not pile up if a sender does not take them.
 func TestPeriodicProgressOfBusySender(t *testing.T) {
 	inBubble(t, Config{ProgressInterval: time.Second}, func(h *harness) {
 		s := h.hub.NewStream(nil)

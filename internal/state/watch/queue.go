@@ -3,12 +3,12 @@ package watch
 // queuedResponse is an element of a stream's queue, holding either events or a control response. It
 // holds neither if its events were merged into an earlier response.
 type queuedResponse struct {
-	w       *watcher  // nil unless events, or progress of this watcher
+	w       *watcher  // only set for events and for a single watcher's progress message
 	body    *body     // nil for a control response
 	control *Response // nil for events
 	header  int64     // header revision of events
-	charge  int32     // its part of Stream.pendingBytes
-	next    uint16    // distance to the next events of w, 0 without a link; see gather.go
+	charge  int32     // this response's share of Stream.pendingBytes
+	next    uint16    // distance to the watcher's next response, or 0 if not linked; see gather.go
 }
 
 // responseBytes is the size of a queued response without its events.
@@ -17,8 +17,8 @@ const responseBytes = 40
 // queueKeepSlots is the buffer size that an empty queue keeps, or two slots per watcher if that is more.
 const queueKeepSlots = 4
 
-// isFullLocked reports whether w has to wait. Each condition implies that something is queued whose
-// removal will end the wait: w's own events for the first and third, the stream's for the second.
+// isFullLocked reports whether w has to wait. Each condition implies that something is queued whose removal
+// will end the wait: w's own events for the first and third conditions, and the stream's events for the second.
 func (s *Stream) isFullLocked(w *watcher) bool {
 	cfg := &s.hub.cfg
 	return w.pendingBytes >= cfg.WatcherBytes ||
@@ -26,8 +26,8 @@ func (s *Stream) isFullLocked(w *watcher) bool {
 		w.pendingBytes > 0 && s.hub.isFull()
 }
 
-// pushEventsLocked queues b for w. The caller has counted the response with Hub.hold, and holds Hub.mu
-// too.
+// pushEventsLocked queues b for w. The caller must have counted the response with Hub.hold, and must hold
+// both Hub.mu and Stream.mu.
 func (s *Stream) pushEventsLocked(w *watcher, b *body, header int64) {
 	charge := responseBytes
 	if b != s.lastPushed {
@@ -60,7 +60,8 @@ func (s *Stream) pushControlLocked(w *watcher, r Response) {
 	s.readyLocked()
 }
 
-// readyLocked notifies the taker, once until it has found the queue empty. Both locks are held.
+// readyLocked notifies the goroutine that takes responses. It does so only once until that goroutine has found
+// the queue empty. Both Hub.mu and Stream.mu must be held.
 func (s *Stream) readyLocked() {
 	if s.notified {
 		return
@@ -76,8 +77,8 @@ func (s *Stream) readyLocked() {
 	}
 }
 
-// dropFrontLocked removes the oldest response and its counts, and empty ones behind it. The caller
-// calls Hub.drop for its body.
+// dropFrontLocked removes the oldest response, along with any empty responses behind it, and updates the
+// counts. The caller must call Hub.drop for the response's body.
 func (s *Stream) dropFrontLocked() {
 	e := s.queue.front()
 	if e.control != nil {
@@ -104,8 +105,8 @@ func (s *Stream) dropFrontLocked() {
 	}
 }
 
-// emptyLocked removes the events of e. Its charge stays while it is in the queue, because the
-// responses behind it may share the bytes.
+// emptyLocked removes the events from e. The charge for e remains for as long as e is in the queue, because
+// the responses behind it may share the bytes.
 func (s *Stream) emptyLocked(e *queuedResponse) {
 	s.pendingEvents -= len(e.body.events)
 	e.w.pendingBytes -= responseBytes + e.body.bytes
@@ -163,9 +164,9 @@ func (s *Stream) unpark(w *watcher) {
 	}
 }
 
-// drainedLocked unparks watchers after a response of w was taken, and appends them to out.
-// pendingBefore is what the stream held before. Half of the limit must be free, so that a catch-up
-// pass is worthwhile.
+// drainedLocked is called after one of w's responses has been taken. It unparks the watchers that can continue
+// and appends them to the given slice. The pendingBefore argument is the stream's previous pendingBytes. Half of
+// the limit must be free before a watcher is unparked, so that a catch-up pass is worthwhile.
 func (s *Stream) drainedLocked(out []*watcher, w *watcher, pendingBefore int) []*watcher {
 	streamLow := s.hub.cfg.StreamBytes / 2
 	if len(s.parked) == 0 || s.pendingBytes > streamLow {
@@ -178,7 +179,7 @@ func (s *Stream) drainedLocked(out []*watcher, w *watcher, pendingBefore int) []
 		}
 		return out
 	}
-	// The stream has just fallen below its mark: check all that waited for it.
+	// The stream has just dropped to half of its limit, so check all parked watchers.
 	for i := len(s.parked) - 1; i >= 0; i-- {
 		if p := s.parked[i]; s.hasCapacityLocked(p) {
 			s.unparkLocked(p)

@@ -21,7 +21,7 @@ type rangeNode struct {
 	height      int32
 }
 
-// compareEnds orders upper bounds. "" is unbounded, the greatest.
+// compareEnds compares two upper bounds. An empty bound means unbounded, so it sorts last.
 func compareEnds(a, b string) int {
 	switch {
 	case a == b:
@@ -34,7 +34,7 @@ func compareEnds(a, b string) int {
 	return cmp.Compare(a, b)
 }
 
-// isBelow reports whether key lies below the upper bound end.
+// isBelow reports whether the key lies below the given upper bound.
 func isBelow(key []byte, end string) bool { return end == "" || string(key) < end }
 
 func compareRanges(alo, ahi, blo, bhi string) int {
@@ -44,7 +44,7 @@ func compareRanges(alo, ahi, blo, bhi string) int {
 	return compareEnds(ahi, bhi)
 }
 
-// node returns the node of [lo, hi). It creates a missing one.
+// node returns the node for [lo, hi), creating it if necessary.
 func (t *rangeTree) node(lo, hi string) *rangeNode {
 	if n := t.find(lo, hi); n != nil {
 		return n
@@ -54,7 +54,7 @@ func (t *rangeTree) node(lo, hi string) *rangeNode {
 	return found
 }
 
-// find returns the node of [lo, hi), nil if there is none.
+// find returns the node for [lo, hi), or nil if there is none.
 func (t *rangeTree) find(lo, hi string) *rangeNode {
 	n := t.root
 	for n != nil {
@@ -111,7 +111,7 @@ func removeRange(n *rangeNode, lo, hi string) *rangeNode {
 	return n.balance()
 }
 
-// cutFirst removes the leftmost node below n and returns both parts.
+// cutFirst removes the leftmost node from the subtree rooted at n. It returns the remaining subtree and that node.
 func cutFirst(n *rangeNode) (rest, first *rangeNode) {
 	if n.left == nil {
 		return n.right, n
@@ -127,7 +127,7 @@ func (n *rangeNode) heightOf() int32 {
 	return n.height
 }
 
-// refresh recomputes height and max of n.
+// refresh recomputes n.height and n.max.
 func (n *rangeNode) refresh() {
 	n.height = 1 + max(n.left.heightOf(), n.right.heightOf())
 	n.max = n.hi

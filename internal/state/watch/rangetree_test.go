@@ -9,8 +9,8 @@ import (
 	"keelson/internal/base"
 )
 
-// Random intervals come and go; the set must name the same watchers as looking
-// at each of them.
+// TestMatchSetAgainstAll adds and removes random intervals, and checks that the set finds the same watchers
+// as a linear search.
 func TestMatchSetAgainstAll(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	randomKey := func() []byte {

@@ -8,18 +8,18 @@ package watch
 //	group B         x                ->     5/1           the event's own body
 //	group C   x           x     x    ->     5/0 6/0 7/0   A's body
 //
-// So a watcher costs one queued response, and events are processed once for each group. Clients get the
+// Each watcher therefore costs one queued response, and events are processed once per group. Clients get the
 // revisions of one batch together, as the store published them.
 
-// Limits of a round. They keep the time with Hub.mu held to a fraction of a millisecond, unless a
+// These constants limit a round. They keep the time with Hub.mu held to a fraction of a millisecond, unless a
 // single revision or group is larger.
 const (
 	// roundDeliveries limits queued responses (some 20 ns each) plus found events (some 50 ns).
 	roundDeliveries = 4096
 	// roundRevisions limits the revisions in a response, like maxResponseRevisions.
 	roundRevisions = 1000
-	// roundBytes limits the events of a response, unless it is one revision. Larger responses save
-	// nothing, and a transport has to hold one for each stream that does not read.
+	// roundBytes limits the size of the events in a response, unless they all belong to one revision. Larger
+	// responses save nothing, and a transport has to hold one response for each stream that does not read.
 	roundBytes = 32 << 10
 	// Once a round's cost reaches wideCost within one revision, each event goes to at most wideGroups
 	// groups, and the other groups read the revision from history. This keeps overlapping ranges from
@@ -45,7 +45,8 @@ type round struct {
 	late    []*watcher // watchers that want only a part of the response
 }
 
-// chain is the events found for a group: a list of links by index+1, 0 is none.
+// chain is a linked list of the events found for a group. Links are identified by their index plus one, and
+// 0 means no link.
 type chain struct {
 	group          *group
 	first, last, n int32
@@ -59,19 +60,19 @@ type link struct {
 	next  int32
 }
 
-// bodyKey distinguishes most chains. same compares the rest.
+// bodyKey is enough to distinguish most chains. Chains with equal keys are compared with round.same.
 type bodyKey struct {
 	first, last *body
 	n           int32
 }
 
-// joined is a response of this round with its chain.
+// joined is a response body built in this round, together with the chain that it was built from.
 type joined struct {
 	body  *body
 	chain int32
 }
 
-// chainOf returns the chain of g, valid until the next call. It creates a missing one.
+// chainOf returns the chain for g, creating it if necessary. The result is valid until the next call.
 func (r *round) chainOf(g *group) *chain {
 	if g.found == 0 {
 		r.touched = append(r.touched, chain{group: g})
@@ -94,7 +95,7 @@ func (r *round) append(c *chain, event *body, main int64) {
 	c.n++
 }
 
-// fail ends c before revision main.
+// fail truncates c just before the given revision.
 func (r *round) fail(c *chain, main int64) {
 	r.broken = true
 	kept := chain{group: c.group, failedAt: main}
@@ -149,7 +150,7 @@ func (r *round) same(a, b int32) bool {
 	return a == b
 }
 
-// rest returns the part of a chain from revision main on, 0 if there is none.
+// rest returns the part of a chain that starts at the given revision, or 0 if there is none.
 func (r *round) rest(first int32, main int64) int32 {
 	i := first
 	for i != 0 && r.links[i-1].main < main {
@@ -158,7 +159,7 @@ func (r *round) rest(first int32, main int64) int32 {
 	return i
 }
 
-// bodyFrom returns a body for the part of a chain from first on.
+// bodyFrom returns a body for the part of a chain that starts at the given link.
 func (r *round) bodyFrom(first int32) *body {
 	r.parts = r.parts[:0]
 	for i := first; i != 0; i = r.links[i-1].next {

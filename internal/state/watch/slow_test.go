@@ -9,8 +9,8 @@ import (
 	"keelson/internal/base"
 )
 
-// receive takes everything out and checks that watcher id saw exactly the
-// revisions [from, to], each once, in order.
+// receive drains the stream and checks that the watcher with the given ID saw exactly the
+// revisions [from, to], each once and in order.
 func (h *harness) receive(s *Stream, id, from, to int64) {
 	h.t.Helper()
 	next := from
@@ -30,8 +30,8 @@ func (h *harness) receive(s *Stream, id, from, to int64) {
 	}
 }
 
-// A watcher that does not read is parked at its budget, costs nothing more
-// while the store moves on, and continues where it was.
+// TestSlowWatcher checks that a watcher that does not read is parked when it reaches its limit, costs nothing
+// more as the store advances, and later resumes where it left off.
 func TestSlowWatcher(t *testing.T) {
 	inBubble(t, Config{WatcherBytes: 4 << 10}, func(h *harness) {
 		s := h.hub.NewStream(nil)
@@ -59,8 +59,8 @@ func TestSlowWatcher(t *testing.T) {
 	})
 }
 
-// The stream's budget holds for all its watchers together; when it drains each
-// of them continues.
+// TestSlowStream checks that a stream's limit applies to all of its watchers together, and that every watcher
+// resumes once the stream drains.
 func TestSlowStream(t *testing.T) {
 	inBubble(t, Config{StreamBytes: 8 << 10}, func(h *harness) {
 		s := h.hub.NewStream(nil)
@@ -94,8 +94,8 @@ func TestSlowStream(t *testing.T) {
 	})
 }
 
-// The total limit counts shared bytes once. It pauses watchers with queued events, and the others
-// continue.
+// TestTotalBudget checks that the total limit counts shared bytes once, and that it pauses only the watchers
+// that have queued events.
 func TestTotalBudget(t *testing.T) {
 	inBubble(t, Config{TotalBytes: 4 << 10}, func(h *harness) {
 		stuck := h.hub.NewStream(nil)
@@ -116,8 +116,8 @@ func TestTotalBudget(t *testing.T) {
 	})
 }
 
-// Batches that the matcher did not get to in time are dropped; everyone
-// concerned reads them from history.
+// TestInboxOverflow checks that batches that the matcher does not reach in time are dropped, and that the
+// affected watchers read them from history.
 func TestInboxOverflow(t *testing.T) {
 	inBubble(t, Config{InboxBytes: 2 << 10}, func(h *harness) {
 		s := h.hub.NewStream(nil)
@@ -125,7 +125,7 @@ func TestInboxOverflow(t *testing.T) {
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 150})
 		h.write(put("k", "first"))
 		h.settle()
-		h.hub.mu.Lock() // the matcher stands still
+		h.hub.mu.Lock() // block the matcher
 		for range 200 {
 			h.write(put("k", strings.Repeat("v", 100)))
 		}
@@ -162,7 +162,7 @@ func TestStoreReplaced(t *testing.T) {
 		h.receive(s, 0, 3, 10)
 		h.write(put("k", "c"))
 		h.expect(s, "0@11: k=c/11")
-		// Another one, of which history below 25 is gone.
+		// Install another snapshot, which has no history below revision 25.
 		for range 20 {
 			h.store.apply(put("k", "d"))
 		}
@@ -203,8 +203,8 @@ func TestCompactionHitsOnlyTheSlow(t *testing.T) {
 	})
 }
 
-// Writes go on while history is read: at every event a worker reads, more are
-// published. The watcher misses none and gets none twice.
+// TestHandOverUnderWrites publishes more events each time a worker reads an event from history, and checks
+// that the watcher receives every event exactly once.
 func TestHandOverUnderWrites(t *testing.T) {
 	for _, burst := range []int{1, 3, gapRevisions + 5} {
 		t.Run(fmt.Sprint(burst), func(t *testing.T) {
@@ -233,8 +233,8 @@ func TestHandOverUnderWrites(t *testing.T) {
 	}
 }
 
-// History is compacted between a pass and the closing of its gap: what was
-// read is delivered, then the watcher hears that the rest is gone.
+// TestCompactionDuringHandOver compacts history after a pass has scanned it but before the pass closes its gap.
+// The events already read must be delivered, and then the watcher must be told that the rest was compacted.
 func TestCompactionDuringHandOver(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		for range 3 {
@@ -274,7 +274,7 @@ func TestCompactionDuringHandOver(t *testing.T) {
 	})
 }
 
-// Everything a worker holds when its watchers vanish is given back.
+// TestCancelDuringPass checks that a worker releases everything it holds when its watchers are canceled.
 func TestCancelDuringPass(t *testing.T) {
 	inBubble(t, Config{Workers: 2}, func(h *harness) {
 		for range 10 {

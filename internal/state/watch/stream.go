@@ -16,15 +16,15 @@ const (
 	reasonTooMany     = "etcdserver: too many watchers on this connection, or on this member"
 )
 
-// noWatchID is the id in responses that concern no watcher, and in progress messages for all of a
-// stream.
+// noWatchID is the watch ID used in responses that do not belong to any watcher, and in progress messages
+// that apply to a whole stream.
 const noWatchID = -1
 
 // CreateRequest is a WatchCreateRequest.
 type CreateRequest struct {
 	base.KeyRange        // an empty Key means the byte 0x00
-	StartRev       int64 // first revision wanted; 0: the next one
-	WatchID        int64 // 0: the stream chooses
+	StartRev       int64 // first revision to deliver; 0 means the next revision
+	WatchID        int64 // 0 lets the stream choose an ID
 	ProgressNotify bool
 	NoPut          bool
 	NoDelete       bool
@@ -35,49 +35,49 @@ type CreateRequest struct {
 // Stream is the server side of one gRPC Watch stream: its watchers and the queue of responses. One
 // goroutine at a time calls Create, Refuse, Cancel and Progress, in the order of the requests. One
 // goroutine at a time takes responses, with Next, or with Take if the stream has a ReadyList. Close
-// may be called from any.
+// may be called from any goroutine.
 type Stream struct {
 	// Set once.
 	hub      *Hub
 	born     time.Time
 	interval time.Duration // between progress ticks, jitter included
-	served   *ReadyList    // nil: Next serves the stream
+	served   *ReadyList    // nil if responses are taken with Next
 	owner    Owner         // nil without a ReadyList
 	client   *client
 	notify   chan struct{} // wakes Next; holds one token
 
 	// Guarded by Hub.mu.
-	watchers  watcherTable // one canceled by compaction stays until the client cancels it
+	watchers  watcherTable // a watcher canceled by compaction stays here until the client cancels it
 	nextID    int64
 	active    int        // watchers that are not canceled
-	slow      int        // of these, not synced
-	ahead     []*watcher // watchers whose progressAt was above matched, see reachedStartsLocked
-	askedAt   int64      // a requested progress message is sent when matched is here; 0: none
-	notifiers []*watcher // watchers with periodic progress; canceled ones are removed at a tick
-	tickAt    time.Time  // of the next progress tick
-	tickSlot  int        // index in Hub.ticks+1; 0: no ticks
+	slow      int        // active watchers that are not synced
+	ahead     []*watcher // watchers whose progressAt was above Hub.matched; see reachedStartsLocked
+	askedAt   int64      // revision that Hub.matched must reach for a pending progress request, or 0
+	notifiers []*watcher // watchers that want periodic progress; canceled watchers are removed at each tick
+	tickAt    time.Time  // time of the next progress tick
+	tickSlot  int        // index in Hub.ticks plus one, or 0 if the stream has no ticks
 
-	notFull sync.Cond // signaled when controls falls below the limit, and by Close
+	notFull sync.Cond // signaled when the controls count falls below the limit, and by Close
 
 	mu     sync.Mutex
 	closed bool // written with both locks held: either is enough to read it
 
-	// Guarded by mu. What each response needs comes first.
-	notified      bool   // the taker was notified of the content, or of Close
-	pushed        uint16 // responses with events so far; wraps around
+	// Guarded by mu. The fields that every response needs come first.
+	notified      bool   // whether the sender has been notified of queued responses or of Close
+	pushed        uint16 // number of responses with events queued so far; wraps around
 	queue         fifo[queuedResponse]
-	fragmentAt    int     // events of the first response that were taken
-	pendingBytes  int     // of events in queue
-	pendingEvents int     // in queue
+	fragmentAt    int     // number of events already taken from the front response
+	pendingBytes  int     // size of the queued events
+	pendingEvents int     // number of queued events
 	lastPushed    *body   // body of the last response; its bytes are counted already
 	sinceControl  int     // number of responses queued since the last control response
 	population    int     // number of watchers, for the size of the queue's buffer
-	taken, sent   int64   // responses that have left the queue; of these, those known to be sent
-	sending       []*body // of the Shared responses of the last take
+	taken, sent   int64   // number of responses that have left the queue, and that are known to be sent
+	sending       []*body // bodies of the Shared responses that were taken most recently
 
 	controls      int              // control responses in queue
 	parked        []*watcher       // paused watchers
-	charged       [memoryKinds]int // its part of client.bytes
+	charged       [memoryKinds]int // this stream's share of client.bytes
 	queuedAtCheck int64            // see checkStalled
 }
 
@@ -96,8 +96,8 @@ type Owner interface {
 	Stalled()
 }
 
-// NewServedStream is like NewStream, but responses are taken with Take. l yields the stream whenever
-// there is something to take.
+// NewServedStream is like NewStream, but responses are taken with Take. The given ReadyList returns the stream
+// whenever there is something to take.
 func (h *Hub) NewServedStream(l *ReadyList, owner Owner, client any) *Stream {
 	return h.open(&Stream{served: l, owner: owner}, client)
 }
@@ -131,7 +131,7 @@ func (s *Stream) Create(req CreateRequest) {
 	if s.closed {
 		return
 	}
-	h.watchers.Add(1) // before the present is read, see inbox.put
+	h.watchers.Add(1) // this must happen before the current revision is read; see inbox.put
 	if !s.createLocked(req) {
 		h.watchers.Add(-1)
 	}
@@ -140,7 +140,7 @@ func (s *Stream) Create(req CreateRequest) {
 // createLocked reports whether a watcher was created, even if it is canceled already.
 func (s *Stream) createLocked(req CreateRequest) bool {
 	h := s.hub
-	// Because the lock is held, the current revision is not older than matched, so a watcher that starts
+	// Because the lock is held, the current revision is not older than h.matched, so a watcher that starts
 	// there misses nothing.
 	revision, compacted := h.present()
 	if len(req.Key) == 0 {
@@ -169,7 +169,7 @@ func (s *Stream) createLocked(req CreateRequest) bool {
 	return true
 }
 
-// rejectionLocked returns why req cannot be served, "" if it can.
+// rejectionLocked returns the reason why req cannot be served, or "" if it can be served.
 func (s *Stream) rejectionLocked(req CreateRequest) string {
 	if req.StartRev < 0 {
 		return errs.ErrCompacted.Text
@@ -224,8 +224,8 @@ func (s *Stream) newWatcherLocked(req CreateRequest, revision int64) *watcher {
 	return w
 }
 
-// appendLocked appends w to a list that keeps canceled watchers for a while. It removes them when
-// they are more than half.
+// appendLocked appends w to a list from which canceled watchers are removed lazily. It removes them once
+// they make up more than half of the list.
 func (s *Stream) appendLocked(list []*watcher, w *watcher) []*watcher {
 	if len(list) > 2*s.active {
 		list = slices.DeleteFunc(list, func(w *watcher) bool { return w.state == canceled })

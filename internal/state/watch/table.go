@@ -1,6 +1,6 @@
 package watch
 
-// watcherTable is a stream's watchers by id: a list for a few, a map for many.
+// watcherTable holds a stream's watchers by ID. It uses a slice for a few watchers and a map for many.
 type watcherTable struct {
 	few  []*watcher
 	many map[int64]*watcher
@@ -10,7 +10,7 @@ const tableFew = 8
 
 func (t *watcherTable) len() int { return len(t.few) + len(t.many) }
 
-// get returns the watcher id, nil if there is none.
+// get returns the watcher with the given ID, or nil if there is none.
 func (t *watcherTable) get(id int64) *watcher {
 	if t.many != nil {
 		return t.many[id]
@@ -23,7 +23,7 @@ func (t *watcherTable) get(id int64) *watcher {
 	return nil
 }
 
-// put adds w, whose id must be new.
+// put adds w, whose ID must not be in the table yet.
 func (t *watcherTable) put(w *watcher) {
 	if t.many != nil {
 		t.many[w.id] = w
@@ -58,7 +58,7 @@ func (t *watcherTable) remove(id int64) {
 	}
 }
 
-// each calls f for each watcher. f must not change the table.
+// each calls f for every watcher. The function must not change the table.
 func (t *watcherTable) each(f func(*watcher)) {
 	for _, w := range t.few {
 		f(w)

@@ -8,24 +8,24 @@ import (
 )
 
 const (
-	// fragmentOverheadBytes is more than an encoded WatchResponse takes without its events.
+	// fragmentOverheadBytes is an upper bound on the size of an encoded WatchResponse without its events.
 	fragmentOverheadBytes = 64
 
 	maxInt = math.MaxInt
 )
 
-// Take fills dst with queued responses, without waiting, for streams with a ReadyList. It stops
-// after the response with which the events reach limitBytes. If more is true, call Take again or
-// return the stream with ReadyList.Return. Otherwise the list returns the stream when there is
-// more. The error is ErrClosed.
+// Take fills dst with queued responses without waiting. It is for streams with a ReadyList. It stops after the
+// response that brings the total size of the events to limitBytes. If the more result is true, call Take again
+// or hand the stream back with ReadyList.Return. Otherwise the list returns the stream when new responses are
+// queued. The only possible error is ErrClosed.
 //
-// A response is Shared if it is large or reaches limitBytes by itself. After receiving one, do not call
-// Take again until it has been sent.
+// A response is marked as Shared if it is large or reaches limitBytes by itself. After receiving such a
+// response, do not call Take again until the response has been sent.
 func (s *Stream) Take(dst []Response, limitBytes int) (n int, more bool, err error) {
 	return s.take(dst, limitBytes)
 }
 
-// take fills dst. When the queue is empty, the next response notifies the taker again.
+// take fills dst. Once the queue is empty, the next queued response triggers a new notification.
 func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err error) {
 	var few [4]*watcher
 	resumed := few[:0]
@@ -78,8 +78,8 @@ func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err err
 	return n, more, err
 }
 
-// takeEventsLocked takes the front response or a fragment of it. It reports whether that was
-// the last of it.
+// takeEventsLocked takes the front response, or a fragment of it. It reports whether the response has now
+// been taken completely.
 func (s *Stream) takeEventsLocked(r *Response, e *queuedResponse) bool {
 	*r = Response{WatchID: e.w.id, HeaderRevision: e.header, Events: e.body.events[s.fragmentAt:]}
 	if !e.w.fragment {
@@ -123,14 +123,14 @@ func (r *bodyRun) end() {
 }
 
 // ReadyList returns streams with queued responses, so that one goroutine can serve many streams. It
-// returns a stream once, until Take has emptied its queue.
+// does not return the same stream again until Take has emptied the stream's queue.
 type ReadyList struct {
 	mu      sync.Mutex
-	filled  sync.Cond // streams or closed changed
-	streams []*Stream // at most all open ones
+	filled  sync.Cond // signaled when the streams or closed field changes
+	streams []*Stream // no longer than the number of open streams
 	closed  bool
 
-	staged []*Stream // guarded by Hub.mu; added to streams when it is released
+	staged []*Stream // guarded by Hub.mu; moved to the streams field when Hub.mu is released
 }
 
 // NewReadyList returns an empty list.
@@ -140,8 +140,8 @@ func NewReadyList() *ReadyList {
 	return l
 }
 
-// Wait waits for streams and returns all of them, in the order in which they became ready. It uses
-// the memory of spare again. After Close it returns false.
+// Wait waits for ready streams and returns all of them, in the order in which they became ready. It reuses
+// the memory of the given slice. After Close it returns false.
 func (l *ReadyList) Wait(spare []*Stream) ([]*Stream, bool) {
 	clear(spare)
 	l.mu.Lock()
@@ -157,7 +157,7 @@ func (l *ReadyList) Wait(spare []*Stream) ([]*Stream, bool) {
 	return out, true
 }
 
-// Return adds a stream whose queue was not emptied.
+// Return puts a stream whose queue has not been emptied back on the list.
 func (l *ReadyList) Return(s *Stream) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -185,8 +185,8 @@ func (l *ReadyList) add(ss []*Stream) {
 	l.filled.Signal()
 }
 
-// stageLocked adds a stream to its list when Hub.mu is released, together with the others of the
-// round. So a connection with many streams is written once.
+// stageLocked arranges for a stream to be added to its list when Hub.mu is released, together with the other
+// streams from the same round. This way, a connection with many streams is written to only once.
 func (h *Hub) stageLocked(s *Stream) {
 	l := s.served
 	if len(l.staged) == 0 {

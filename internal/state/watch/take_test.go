@@ -12,7 +12,7 @@ import (
 	"keelson/internal/base"
 )
 
-// owner notes what happens to a stream.
+// owner records what happens to a stream.
 type owner struct {
 	name    string
 	lines   []string
@@ -21,8 +21,8 @@ type owner struct {
 
 func (o *owner) Stalled() { o.stalled = true }
 
-// serve takes everything out of the streams that l names, until it is closed,
-// in random portions, and notes it with the stream's owner.
+// serve drains the streams that the ready list l returns, in random portions, until the list is closed. It
+// records the responses in each stream's owner.
 func (h *harness) serve(l *ReadyList, rng *rand.Rand) {
 	var ready []*Stream
 	for {
@@ -47,8 +47,8 @@ func (h *harness) serve(l *ReadyList, rng *rand.Rand) {
 	}
 }
 
-// Whatever is asked and written, the two forms of a stream give each watcher
-// the same responses in the same order.
+// TestTakeIsNext checks that Take and Next give each watcher the same responses in the same order, for any
+// sequence of requests and writes.
 func TestTakeIsNext(t *testing.T) {
 	for seed := range uint64(20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -91,8 +91,7 @@ func TestTakeIsNext(t *testing.T) {
 	}
 }
 
-// byWatcher orders printed responses by their watchers; between those there is
-// no order to rely on.
+// byWatcher sorts printed responses by watcher, because the order between watchers is unspecified.
 func byWatcher(lines []string) []string {
 	slices.SortStableFunc(lines, func(a, b string) int {
 		ida, _, _ := strings.Cut(a, "@")
@@ -102,8 +101,8 @@ func byWatcher(lines []string) []string {
 	return lines
 }
 
-// randomStep does the same thing to all streams, or writes, and lets the hub
-// come to rest, so that the order of the responses is fixed.
+// randomStep either makes the same request on all streams or performs a write. It then waits until the hub
+// is idle, so that the order of the responses is deterministic.
 func randomStep(h *harness, rng *rand.Rand, streams ...*Stream) {
 	now := h.store.current()
 	switch k := rng.IntN(12); {
@@ -158,8 +157,8 @@ func (h *harness) writeTogether(n int, changes func(i int) []change) {
 	h.hub.Publish(batch)
 }
 
-// The revisions of one batch arrive in one response, with the last one's
-// header; watchers that found the same share it, also across keys and streams.
+// TestBatchIsOneResponse checks that the revisions of a batch arrive in one response whose header has the last
+// revision. Watchers that match the same events share the response, even across keys and streams.
 func TestBatchIsOneResponse(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		a, b := h.hub.NewStream(nil), h.hub.NewStream(nil)
@@ -183,7 +182,7 @@ func TestBatchIsOneResponse(t *testing.T) {
 	})
 }
 
-// A batch of more than a response should hold is several.
+// TestLongBatchIsSplit checks that a batch that is too large for one response is split into several.
 func TestLongBatchIsSplit(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		s := h.hub.NewStream(nil)
@@ -201,8 +200,8 @@ func TestLongBatchIsSplit(t *testing.T) {
 	})
 }
 
-// A previous value that cannot be read in the middle of a batch: its watchers
-// get what was before, the others everything.
+// TestBrokenInBatch makes a previous value in the middle of a batch unreadable. Watchers that need the value
+// must get the events before it, and the other watchers must get all events.
 func TestBrokenInBatch(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		h.write(put("k", "a"), put("j", "a")) // 2
@@ -273,7 +272,7 @@ func TestReadyList(t *testing.T) {
 		if a.HasSpace() {
 			t.Error("a third request is accepted, but the limit is 2")
 		}
-		a.Create(CreateRequest{KeyRange: prefix("x")}) // does not wait all the same
+		a.Create(CreateRequest{KeyRange: prefix("x")}) // this still does not block
 		ready, _ = l.Wait(ready)
 		a.Close()
 		if got := named(); got != "a" {

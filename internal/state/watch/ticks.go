@@ -7,10 +7,10 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// Periodic progress. A stream with watchers that want it has a tick at each multiple of its
-// interval since it was opened. One goroutine, the timekeeper, serves all streams.
+// This file implements periodic progress messages. A stream whose watchers want them ticks at each multiple
+// of its interval, counted from when it was opened. One goroutine, the timekeeper, serves all streams.
 
-// tickHeap is a heap of the streams with ticks, the next one first.
+// tickHeap is a heap of the streams that have ticks, ordered by the time of their next tick.
 type tickHeap []*Stream
 
 func (t tickHeap) Len() int           { return len(t) }
@@ -34,8 +34,8 @@ func (t *tickHeap) Pop() any {
 	return s
 }
 
-// startTicksLocked starts the ticks of s, if it has none. They are multiples of the interval since
-// the stream was opened.
+// startTicksLocked starts the ticks of s, unless they are already running. Ticks occur at multiples of the
+// interval, counted from when the stream was opened.
 func (h *Hub) startTicksLocked(s *Stream) {
 	if s.tickSlot != 0 {
 		return
@@ -62,7 +62,7 @@ func (h *Hub) wakeTimekeeper() {
 	}
 }
 
-// keepTime is the loop of the timekeeper.
+// keepTime is the main loop of the timekeeper.
 func (h *Hub) keepTime() {
 	var timer clock.Timer
 	var due <-chan time.Time
@@ -89,7 +89,7 @@ func (h *Hub) keepTime() {
 	}
 }
 
-// tickDue handles all due ticks. It returns the time until the next one, 0 if there is none.
+// tickDue handles all ticks that are due. It returns the time until the next tick, or 0 if there is none.
 func (h *Hub) tickDue() (wait time.Duration) {
 	now := h.cfg.Clock.Now()
 	for {
@@ -109,8 +109,8 @@ func (h *Hub) tickDue() (wait time.Duration) {
 	}
 }
 
-// progressTickLocked queues a progress message for each watcher that wants it and got nothing since
-// the last tick.
+// progressTickLocked queues a progress message for each watcher that wants periodic progress and has received
+// no events since the last tick.
 func (h *Hub) progressTickLocked(s *Stream, now time.Time) {
 	s.tickAt = now.Add(s.interval)
 	heap.Fix(&h.ticks, s.tickSlot-1)

@@ -1,6 +1,6 @@
 package watch
 
-// watcherState is explained in docs/internals/flow-watch.md.
+// watcherState is the state of a watcher. The states are explained in docs/internals/flow-watch.md.
 type watcherState uint8
 
 const (
@@ -16,11 +16,11 @@ const (
 // watcher is one watcher of a stream. There may be very many, so it takes only 128 bytes plus its
 // keys.
 type watcher struct {
-	// Set once, but keys are cleared when it is canceled.
+	// These fields are set once, except that the keys field is cleared when the watcher is canceled.
 	stream     *Stream
 	id         int64
 	keys       keySet
-	progressAt int64 // no progress message for it has a lower revision
+	progressAt int64 // lowest revision that a progress message for this watcher may report
 	interest   interest
 	fragment   bool
 	notify     bool // wants periodic progress
@@ -28,22 +28,22 @@ type watcher struct {
 	// Guarded by Hub.mu.
 	state     watcherState
 	slot      int32    // index in its group
-	needs     int32    // bytes of its next response from history, if that was too large once; else 0
-	next      int64    // its events below next are queued or sent, those from next on are not
-	older     *watcher // in the list of its state
+	needs     int32    // size of the next response from history if it was too large to admit, or 0
+	next      int64    // first revision whose events have not been queued or sent
+	older     *watcher // previous watcher in the list for this watcher's state
 	newer     *watcher
 	group     *group     // in Hub.matching or in the set of its pass
 	collector *collector // during a catch-up pass
 
 	// Guarded by Stream.mu.
-	pendingBytes   int    // queued events, with shared bytes
+	pendingBytes   int    // size of the queued events, including shared bytes
 	parkedSlot     int32  // index in Stream.parked, -1 when not parked
 	lastQueued     uint16 // Stream.pushed when its last events were queued
 	sentSinceTick  bool   // events were taken since the last progress tick
 	progressQueued bool   // a progress message for it is queued
 }
 
-// watcherList is a linked list of watchers, oldest first. A watcher is in at most one.
+// watcherList is a linked list of watchers, oldest first. A watcher is in at most one list.
 type watcherList struct {
 	first, last *watcher
 	n           int
@@ -75,8 +75,8 @@ func (l *watcherList) remove(w *watcher) {
 	l.n--
 }
 
-// The transitions. Hub.mu is held. Each moves the watcher to the list, set or pass of its new
-// state.
+// The following methods are the state transitions. Each moves a watcher to the list, set or pass for its new
+// state. Hub.mu must be held.
 
 // leaveLocked removes w from the list and set of its state.
 func (h *Hub) leaveLocked(w *watcher) {
@@ -100,7 +100,7 @@ func (h *Hub) toSyncedLocked(w *watcher) {
 	h.matching.add(w)
 }
 
-// toUnsyncedLocked makes w read history, starting at revision next.
+// toUnsyncedLocked makes w read history, starting at the given revision.
 func (h *Hub) toUnsyncedLocked(w *watcher, next int64) {
 	h.leaveLocked(w)
 	h.setStateLocked(w, unsynced)
@@ -127,8 +127,8 @@ func (h *Hub) toStarvedLocked(w *watcher) {
 	}
 }
 
-// toCanceledLocked cancels w: nothing more is queued for it. A pass drops what it has found for
-// it.
+// toCanceledLocked cancels w, so that nothing more is queued for it. If w is in a pass, the pass discards
+// the events that it has collected for w.
 func (h *Hub) toCanceledLocked(w *watcher) {
 	if w.state == canceled {
 		return
@@ -138,7 +138,7 @@ func (h *Hub) toCanceledLocked(w *watcher) {
 	h.watchers.Add(-1)
 	w.stream.unpark(w)
 	w.stream.charge(ofWatchers, -len(w.keys.key)-len(w.keys.end))
-	if w.collector == nil { // else its pass may still use them
+	if w.collector == nil { // otherwise the watcher's pass may still use the keys
 		w.keys = keySet{}
 	}
 }
@@ -164,7 +164,7 @@ func (h *Hub) setStateLocked(w *watcher, to watcherState) {
 // slow reports whether a watcher in state s reads history.
 func slow(s watcherState) bool { return s == unsynced || s == scanning || s == paused || s == starved }
 
-// resume makes paused watchers unsynced again. Their stream has unparked them.
+// resume makes paused watchers unsynced again. Their stream must already have unparked them.
 func (h *Hub) resume(ws []*watcher) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

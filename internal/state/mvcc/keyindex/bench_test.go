@@ -24,7 +24,7 @@ func randomKeys(n int) [][]byte {
 	return keys
 }
 
-// pathKeys returns n keys of 40 bytes like those of Kubernetes, in order.
+// pathKeys returns n sorted, 40-byte keys that resemble Kubernetes keys.
 func pathKeys(n int) [][]byte {
 	keys := make([][]byte, n)
 	for i := range keys {
@@ -126,7 +126,7 @@ func BenchmarkPutExisting(b *testing.B) {
 	}
 }
 
-// BenchmarkPutHot writes one key all the time, without compactions.
+// BenchmarkPutHot writes the same key repeatedly, without compactions.
 func BenchmarkPutHot(b *testing.B) {
 	b.ReportAllocs()
 	keys := pathKeys(1000)

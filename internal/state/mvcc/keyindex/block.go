@@ -5,17 +5,17 @@ import (
 	"encoding/binary"
 )
 
-// block is the common header of a sorted set of keys, used by keys in inner nodes and by dir in
-// leaves. It is immutable once its node is frozen, so a node and its copies share it.
+// block is the common header of a sorted set of keys. It is used by the keys type in inner nodes and by the
+// dir type in leaves. A block is immutable once its node is frozen, so a node and its copies share it.
 //
 //	+---+------+--------+----------+-----
 //	| n | plen | prefix | n x head | ...
 //	+---+------+--------+----------+-----
 //	  4    4     plen     4 each
 //
-// prefix is common to all keys. head is the first four bytes of the rest of a key, its suffix,
-// big endian and padded with zeros. A search compares the heads, which are adjacent in memory,
-// and reads suffixes only where heads are equal. All other integers are little endian.
+// The prefix is common to all keys, and the rest of each key is called its suffix. A head is the first four
+// bytes of a suffix, big endian and padded with zeros. A search compares the heads, which are adjacent in
+// memory, and reads suffixes only where heads are equal. All other integers are little endian.
 //
 // A nil block has no keys.
 type block []byte
@@ -25,7 +25,7 @@ const (
 	headBytes   = 4
 )
 
-// newBlock returns a block of size bytes with its header.
+// newBlock returns a block of the given size with its header filled in.
 func newBlock(size, n, plen int) block {
 	b := make(block, size)
 	binary.LittleEndian.PutUint32(b, uint32(n))
@@ -51,8 +51,9 @@ func (b block) head(i int) uint32 {
 	return binary.LittleEndian.Uint32(b[blockHeader+b.prefixLen()+headBytes*i:])
 }
 
-// narrow searches the heads. Keys before index lo are less than key, and keys from index hi on are
-// greater. The keys in between have the same head as rest, which is key without the prefix.
+// narrow searches the heads for the given key. Keys before index lo are less than that key, and keys from
+// index hi on are greater. The rest result is the given key without the prefix; the keys between lo and hi
+// have the same head as it does.
 func (b block) narrow(key []byte) (lo, hi int, rest []byte) {
 	n := b.count()
 	if n == 0 {
@@ -96,8 +97,8 @@ func headsBelow(heads []byte, lo int, want uint32) int {
 	return lo
 }
 
-// headOf returns the head of a suffix. a < b implies head(a) <= head(b), but different suffixes
-// may have equal heads: "a" and "a\x00".
+// headOf returns the head of a suffix. If a < b, then head(a) <= head(b). Different suffixes, such as "a"
+// and "a\x00", may have equal heads.
 func headOf(s []byte) uint32 {
 	if len(s) >= headBytes {
 		return binary.BigEndian.Uint32(s)

@@ -124,8 +124,8 @@ func checkDir(d dir, body, lo, hi []byte) error {
 	return nil
 }
 
-// checkOrder checks the keys of a block: their order, bounds and heads, and that search finds
-// each one.
+// checkOrder checks the order, bounds and heads of the keys in a block, and that the search method finds
+// each key.
 func checkOrder(b block, keyOf func(int) splitKey, search func([]byte) (int, bool), lo, hi []byte) error {
 	var prev []byte
 	for i := range b.count() {
@@ -247,7 +247,7 @@ func (h *history) checkChain(s *slot, i int) (int, error) {
 	return count, nil
 }
 
-// depthAt returns the depth of a record, 0 at the end of a chain.
+// depthAt returns the depth of a record, or 0 at the end of a chain.
 func (h *history) depthAt(p recordPos) uint32 {
 	if p == 0 {
 		return 0

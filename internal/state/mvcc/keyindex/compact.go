@@ -6,11 +6,12 @@ import (
 	"keelson/internal/base"
 )
 
-// Compact drops the versions of key that cannot be read after a compaction of the store at
-// revision at. It keeps all versions after at, and the newest of the others if that is a put,
-// or a tombstone made at exactly at, which a watch from there must see. It calls dead for each
-// dropped revision, in no particular order; dead must not use the tree. A key without versions
-// is removed. If there is nothing to drop, no node is copied.
+// Compact drops the versions of a key that can no longer be read after the store is compacted at the given
+// revision. It keeps all versions after that revision. Of the remaining versions it keeps only the newest, and
+// only if that version is a put or a tombstone written at exactly the compaction revision, which a watch
+// starting there must see. Compact calls the dead function for each dropped revision, in no particular order;
+// that function must not use the tree. A key with no versions left is removed. If there is nothing to drop, no
+// node is copied.
 func (t *Tree) Compact(key []byte, at int64, dead func(base.Revision)) {
 	n, i, ok := t.Peek().find(key)
 	if !ok {
@@ -38,8 +39,8 @@ func (t *Tree) Compact(key []byte, at int64, dead func(base.Revision)) {
 	}
 }
 
-// trim calls dead for the older versions of slot i that must be dropped. The latest version is
-// after at. It returns the chain that remains.
+// trim calls the dead function for each older version of slot i that must be dropped, and returns the chain
+// that remains. The slot's latest version must be newer than the compaction revision.
 func trim(n *node, i int, at int64, dead func(base.Revision)) (newest, oldest recordPos, changed bool) {
 	s := n.slot(i)
 	newest = s.newest()
@@ -67,7 +68,7 @@ func trim(n *node, i int, at int64, dead func(base.Revision)) (newest, oldest re
 	return 0, 0, false
 }
 
-// reportFrom calls dead for a version of slot i and all older ones.
+// reportFrom calls the dead function for version p of slot i and for all older versions.
 func reportFrom(n *node, i int, p recordPos, dead func(base.Revision)) {
 	h := &n.side.history
 	for cut := h.cut(i); p != 0 && p >= cut; p = h.at(p).older() {
@@ -92,8 +93,8 @@ func (t *Tree) shorten(key []byte, newest, oldest recordPos) {
 	n.dropped(before - n.side.retained(newest, i))
 }
 
-// remove removes a deleted key from the tree below k. Live counts do not change. The node of k
-// may be empty afterwards: the caller removes it.
+// remove removes a deleted key from the subtree rooted at k. Live counts do not change. If k's node is
+// empty afterward, the caller must remove it.
 func (t *Tree) remove(k *child, key []byte) {
 	n := t.own(k)
 	if n.leaf() {
@@ -131,7 +132,7 @@ func (n *node) dropKey(i int) {
 		if n.side.cuts != nil {
 			n.side.cuts = slices.Delete(n.side.cuts, i, i+1)
 		}
-		if n.side.deltas.count() > 0 { // they name offsets, which change
+		if n.side.deltas.count() > 0 { // deltas refer to offsets, which are about to change
 			var buf [maxSlots]slot
 			n.rewrite(n.slots(buf[:0]))
 		}
@@ -165,7 +166,7 @@ func (n *node) removeChild(i int) {
 }
 
 // merge joins children i and i+1 of n if the result is at most three quarters full. Nodes are
-// only as large as their content, so a small one costs little more than its header.
+// only as large as their content, so a small node costs little more than its header.
 func (t *Tree) merge(n *node, i int) bool {
 	a, b := n.children[i], n.children[i+1]
 	if a.n.items()+b.n.items() > a.n.capacity()*3/4 {
@@ -199,9 +200,9 @@ func (t *Tree) merge(n *node, i int) bool {
 	return true
 }
 
-// joinSides builds the side table of m, which gets the slots of a and then those of b. It
-// continues the longer of the two logs, copies the chains of the other one to it, and updates
-// their slots.
+// joinSides builds the side table of node m, which receives the slots of node a followed by the slots of node
+// b. It reuses the longer of the two logs, copies the chains from the shorter log into it, and updates the
+// slots of the copied chains.
 func (m *node) joinSides(a, b *node, slots []slot) {
 	atB := a.items()
 	for _, src := range []struct {

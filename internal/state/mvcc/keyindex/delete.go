@@ -7,10 +7,10 @@ import (
 	"keelson/internal/base"
 )
 
-// Delete deletes the live keys of [lo, hi) in order. The result is the same as a Put of a
-// tombstone for each, but every leaf is written once. end returns the revision of the
-// tombstone; key is valid only until it returns, and it must not change the tree. If end fails,
-// this key and those after it are not deleted.
+// Delete deletes the live keys in [lo, hi) in order. The result is the same as calling Put with a tombstone
+// for each key, but every leaf is written only once. The end function returns the revision of each tombstone.
+// Its key argument is valid only until it returns, and it must not change the tree. If the function fails,
+// the current key and all later keys are not deleted.
 func (t *Tree) Delete(lo, hi []byte, end func(key []byte, e Entry) (base.Revision, error)) error {
 	if t.root.n == nil {
 		return nil
@@ -36,10 +36,10 @@ type deleter struct {
 	t     *Tree
 	tmp   *scratch
 	end   func(key []byte, e Entry) (base.Revision, error)
-	slots []slot // of a leaf; reused
+	slots []slot // reusable buffer for the slots of a leaf
 }
 
-// below deletes keys below k. The writer owns the memory of k.
+// below deletes the keys in [lo, hi) from the subtree rooted at k. The writer must own the memory of k.
 func (d *deleter) below(k *child, lo, hi []byte) error {
 	if k.live == 0 {
 		return nil
@@ -72,7 +72,7 @@ func (d *deleter) below(k *child, lo, hi []byte) error {
 	return nil
 }
 
-// listed is like below for a list of keys.
+// listed is like the below method, but takes a list of keys.
 func (d *deleter) listed(k *child, keys []string) error {
 	if k.live == 0 {
 		return nil
@@ -153,7 +153,7 @@ func (d *deleter) leaf(k *child, which []uint8) (err error) {
 	return err
 }
 
-// reserve allocates memory for more versions.
+// reserve makes sure that the log has capacity for the given number of additional versions.
 func (h *history) reserve(more int) {
 	if cap(h.log)-len(h.log) < more {
 		h.log = append(slices.Grow([]record(nil), len(h.log)+max(more, len(h.log)/4)), h.log...)

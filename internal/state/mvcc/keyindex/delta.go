@@ -5,28 +5,28 @@ import (
 	"slices"
 )
 
-// The first change of a leaf after a Freeze copies it, and with changes spread over many keys
-// nearly every change is the first one. So the copy shares the directory and the body, and
+// The first change to a leaf after a Freeze copies the leaf. When changes are spread over many keys,
+// nearly every change is the first for its leaf. The copy therefore shares the directory and the body, and
 // stores the changed slots as deltas in its side table:
 //
 //	frozen leaf   body [ a b c d e f .. ]  deltas -
 //	                     ^
 //	copy          body --+                 deltas [ offset of c, c' ]
 //
-// A change then copies 48 to 272 bytes instead of the body's 1 KiB and more. The body is
-// rewritten when there are maxDeltas.
+// A change then copies 48 to 272 bytes instead of the whole body, which is 1 KiB or more. The body is
+// rewritten once the leaf has maxDeltas deltas.
 
 const (
-	// maxDeltas is how many changed slots a leaf may have. With 8, copying deltas and bodies
-	// costs about the minimum.
+	// maxDeltas is how many changed slots a leaf may have. A value of 8 roughly minimizes the combined cost
+	// of copying deltas and bodies.
 	maxDeltas = 8
 	// deltaOffsets is the size of the offsets before the slots, and deltaBytes is the size of a slot.
 	deltaOffsets = maxDeltas * offsetBytes
 	deltaBytes   = 32
 )
 
-// deltas are changed slots. They have a fixed size, so that the writer can change them in
-// place. The offsets of the records that they replace come first. Without any, the length is 0.
+// deltas is a list of changed slots. The slots have a fixed size, so that the writer can change them in
+// place. They are preceded by the offsets of the records that they replace. An empty list has length 0.
 //
 //	+--------------------+--------+--------+-----
 //	| maxDeltas x offset | slot 0 | slot 1 | ...
@@ -41,7 +41,7 @@ func (l deltas) count() int {
 	return (len(l) - deltaOffsets) / deltaBytes
 }
 
-// of returns the start of the delta for the record at an offset, or -1.
+// of returns the position of the delta for the record at the given offset, or -1 if there is none.
 func (l deltas) of(offset int) int {
 	for j := range l.count() {
 		if int(binary.LittleEndian.Uint16(l[offsetBytes*j:])) == offset {
@@ -101,7 +101,7 @@ func (n *node) slot(i int) slot {
 	return s
 }
 
-// readSlot reads the slot of the record at offset, which starts at slotAt.
+// readSlot reads the slot of the record at the given offset. In the body, the slot starts at slotAt.
 func (n *node) readSlot(offset, slotAt int, s *slot) {
 	if n.side != nil {
 		if at := n.side.deltas.of(offset); at >= 0 {
@@ -146,7 +146,7 @@ func (n *node) slots(buf []slot) []slot {
 	return buf
 }
 
-// rewrite gives a node that the writer owns a new body with these slots.
+// rewrite gives the node a new body that holds the given slots. The writer must own the node.
 func (n *node) rewrite(slots []slot) {
 	d := dir{slices.Clone(n.block)}
 	size := 0

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// dir is the directory of a leaf: its keys in order, with the offset of each one's record in
+// dir is the directory of a leaf. It lists the keys in order, with the offset of each key's record in
 // the leaf's body.
 //
 //	+-------+------------+-------------+
@@ -14,14 +14,14 @@ import (
 //	+-------+------------+-------------+
 //	          4 each       2 each
 //
-// An insert copies at most the directory, six bytes per key. Two bytes are enough for
-// an offset, see maxSlots and maxSuffixBytes: a single long key has no suffix.
+// An insert copies at most the directory, which takes six bytes per key. Two bytes are enough for an offset
+// because of maxSlots and maxSuffixBytes, and because a long key that is alone in its leaf has no suffix.
 //
 //	body  [rec 17][rec 3][rec 40] .. [rec n] (spare capacity)
 //
 // The body has a record for each key, in order of insertion. Copies of a leaf share its memory:
-// a frozen leaf has offsets of its own records only, and only the newest copy, which the writer
-// owns, appends. A record that a reader may use is never changed.
+// a frozen leaf only has offsets for its own records, and only the newest copy, which the writer
+// owns, appends to the body. A record that a reader may be using is never changed.
 //
 //	+------+--------+------+
 //	| slen | suffix | slot |      slen: uvarint; slot: see appendSlot
@@ -57,7 +57,7 @@ func (d dir) suffix(body []byte, i int) []byte {
 // key returns key i in two parts.
 func (d dir) key(body []byte, i int) splitKey { return splitKey{d.prefix(), d.suffix(body, i)} }
 
-// search returns the number of keys below key, and whether the next one is equal.
+// search returns the number of keys less than the given key, and whether the key itself is present.
 func (d dir) search(body, key []byte) (int, bool) {
 	lo, hi, rest := d.narrow(key)
 	for lo < hi {
@@ -74,7 +74,7 @@ func (d dir) search(body, key []byte) (int, bool) {
 	return lo, false
 }
 
-// insert returns the directory with a new key at index i. If own is set, no other node shares the
+// insert returns the directory with a new key at index i. If the own flag is set, no other node shares the
 // directory, so it is changed in place as long as it has spare capacity.
 func (d dir) insert(i int, head uint32, offset int, own bool) dir {
 	n, size := d.count(), len(d.block)+headBytes+offsetBytes
@@ -92,8 +92,8 @@ func (d dir) insert(i int, head uint32, offset int, own bool) dir {
 	return dir{out}
 }
 
-// remove returns a copy of the directory without key i, for a body without its record of size
-// bytes.
+// remove returns a copy of the directory without key i. The offsets are adjusted for a body from which the
+// key's record, of the given size, has been removed.
 func (d dir) remove(i, size int) dir {
 	n, plen, gone := d.count(), d.prefixLen(), uint16(d.offset(i))
 	out := newBlock(len(d.block)-headBytes-offsetBytes, n-1, plen)
@@ -110,7 +110,7 @@ func (d dir) remove(i, size int) dir {
 }
 
 // packLeaf builds the directory and the body of a leaf from sorted, distinct keys and their
-// slots. There must be at least one.
+// slots. There must be at least one key.
 func packLeaf(list []splitKey, slots []slot) (block, []byte) {
 	n, plen := len(list), commonPrefix(list)
 	size := 0
@@ -133,9 +133,9 @@ func packLeaf(list []splitKey, slots []slot) (block, []byte) {
 	return out, body
 }
 
-// growBody returns a copy of a body with capacity for more bytes and for later inserts. items is the
-// resulting number of keys. The spare capacity is an eighth of the size, so an insert copies eight
-// times its own size on average, but it never exceeds what a full leaf is likely to need.
+// growBody returns a copy of a body with capacity for the given number of additional bytes and for later
+// inserts. The items argument is the resulting number of keys. The spare capacity is an eighth of the size, so
+// an insert copies eight times its own size on average, but it never exceeds what a full leaf is likely to need.
 func growBody(body []byte, more, items int) []byte {
 	need := len(body) + more
 	spare := min(need/8, need/items*max(maxSlots-items, 0))

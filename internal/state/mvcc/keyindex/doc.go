@@ -23,11 +23,11 @@
 //     keys; further changes happen in place. A new key costs a copy of the directory, and
 //     sometimes of the body.
 //   - Get, At and Count cost O(log n). Put and Compact cost O(log n) and, after a Freeze, a
-//     copy of the nodes above and of a small part of the leaf (delta.go). Finding an old
+//     copy of the leaf's ancestors and of a small part of the leaf (delta.go). Finding an old
 //     version costs O(log versions of the key).
 //   - Keys are arbitrary bytes of any length, including the empty key. They are copied. Bytes
 //     passed to a yield function are valid only until it returns.
-//   - At most 75 bytes of heap per 40-byte key with one version. A test checks this.
+//   - A 40-byte key with one version takes at most 75 bytes of heap. A test checks this.
 //
 // Package mvcc decides which revisions exist in the log, when to compact, and how readers get a Root.
 //

@@ -9,11 +9,11 @@ import (
 	"keelson/internal/base"
 )
 
-// Entry is the latest version of a key. Create, Version and Lease of a tombstone are zero.
+// Entry is the latest version of a key. For a tombstone, the Create, Version and Lease fields are zero.
 type Entry struct {
 	Mod       base.Revision
-	Create    int64 // main revision of the put that made the key
-	Version   int64 // puts since then, 1 for the first
+	Create    int64 // main revision of the put that created the key
+	Version   int64 // number of puts since the key was created, starting at 1
 	Lease     base.LeaseID
 	Tombstone bool
 }
@@ -70,8 +70,8 @@ func packSub(r base.Revision) uint32 {
 	return uint32(r.Sub)
 }
 
-// mustFollow panics unless next is after prev. All code here relies on versions being added in
-// revision order.
+// mustFollow panics unless revision next comes after revision prev. This package relies on versions being
+// added in revision order.
 func mustFollow(prev, next base.Revision) {
 	if !prev.Less(next) {
 		panic(fmt.Sprintf("keyindex: revision %v does not follow %v of the same key", next, prev))
@@ -82,8 +82,8 @@ func mustFollow(prev, next base.Revision) {
 //
 //	main, main-create, version, sub, link<<1|tombstone
 //
-// A key that was put once takes eight or nine bytes instead of 32. The difference wraps around,
-// so any create works.
+// A key that was put once takes eight or nine bytes instead of 32. The difference main-create wraps around,
+// so any create revision can be encoded.
 func appendSlot(b []byte, s *slot) []byte {
 	b = binary.AppendUvarint(b, uint64(s.main))
 	b = binary.AppendUvarint(b, uint64(s.main-s.create))
@@ -132,7 +132,7 @@ func readSlot(b []byte, s *slot) int {
 	return at
 }
 
-// restOfUvarint decodes the rest of a uvarint whose first byte, before at, is v.
+// restOfUvarint decodes the rest of a uvarint whose first byte is v. The remaining bytes start at b[at].
 func restOfUvarint(b []byte, v uint64, at int) (uint64, int) {
 	v &= 0x7f
 	for shift := 7; ; shift += 7 {

@@ -78,9 +78,9 @@ func (n *node) forgetExtremes() {
 }
 
 // AllCompare reports whether every live key in [lo, hi) satisfies a comparison, and whether the range
-// contains any live key. holds receives cmp.Compare(number, v), where number is the field selected by
-// of. AllCompare takes O(log n), except for a "not equal" comparison over numbers on both sides of v,
-// which takes O(n).
+// contains any live key. For each key, the holds function receives the result of comparing the selected numeric
+// field with v, as by cmp.Compare. AllCompare takes O(log n), except for a "not equal" comparison over numbers
+// on both sides of v, which takes O(n).
 func (r Root) AllCompare(lo, hi []byte, of Number, v int64, holds func(order int) bool) (all, found bool) {
 	q := comparison{of: of, v: v, holds: holds}
 	all = r.top.n == nil || q.allHold(r.top, lo, hi)
@@ -91,12 +91,12 @@ type comparison struct {
 	of    Number
 	v     int64
 	holds func(order int) bool
-	found bool // there is a live key
+	found bool // whether a live key has been seen
 }
 
 func (q *comparison) holdsFor(number int64) bool { return q.holds(cmp.Compare(number, q.v)) }
 
-// allHold checks the live keys below k that are in [lo, hi).
+// allHold checks the live keys in [lo, hi) in the subtree rooted at k.
 func (q *comparison) allHold(k child, lo, hi []byte) bool {
 	n := k.n
 	if k.live == 0 {
@@ -109,7 +109,7 @@ func (q *comparison) allHold(k child, lo, hi []byte) bool {
 			return false
 		}
 		if x.lowest >= q.v || x.highest <= q.v || q.holds(0) {
-			return true // it holds for all numbers in between
+			return true // the comparison holds for all numbers in between
 		}
 	}
 	from, to := n.within(lo, hi)

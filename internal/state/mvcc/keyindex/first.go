@@ -1,23 +1,24 @@
 package keyindex
 
-// Order selects the live keys whose number By is in [Min, Max], and sorts them by that number.
+// Order selects the live keys for which the numeric field named in By lies in [Min, Max], and sorts them by
+// that field.
 type Order struct {
 	By       Number
 	Min, Max int64
 	Descend  bool
 }
 
-// First is the first key of an Order.
+// First describes the first key in an Order.
 type First struct {
 	Key   []byte
 	Entry Entry
 	Found bool
-	More  bool // the Order has another key
+	More  bool // the Order selects at least one more key
 	Tied  bool // another key has the same number
 }
 
-// First returns the first key in [lo, hi) in an Order. It skips the nodes whose extremes rule them
-// out. That takes O(log n) if the numbers ascend with the keys, as they mostly do for the contenders
+// First returns the first key in [lo, hi) according to the given Order. It skips nodes whose extremes rule
+// them out. This takes O(log n) if the numbers ascend with the keys, as they mostly do for the contenders
 // for a lock, and O(n) at worst. It allocates no memory for the other keys.
 func (r Root) First(lo, hi []byte, o Order) First {
 	q := firstSearch{Order: o}
@@ -57,7 +58,7 @@ func (q *firstSearch) below(k child, lo, hi []byte) {
 		return
 	}
 	n := k.n
-	// The extremes of a node on the border would cost a visit of keys outside of the range.
+	// Computing the extremes of a node at the edge of the range would mean visiting keys outside the range.
 	if len(lo) == 0 && hi == nil {
 		if x := n.extremesOf()[q.By]; !q.matters(x.lowest, x.highest) {
 			return

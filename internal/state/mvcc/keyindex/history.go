@@ -21,9 +21,9 @@ import (
 //	log   [a1][b1][a2][a3][b2]        slot a -> a3 -> a2 -> a1
 //	                                  slot b -> b2 -> b1
 //
-// Compact drops the oldest versions of a key. It does not change records: the cut of the key is
-// its oldest retained record, where the chain ends. When more than half of the log is dead, it
-// is rewritten.
+// Compact drops the oldest versions of a key without changing any records. Instead, each key has a cut,
+// which is its oldest retained record and marks the end of the chain. When more than half of the log is
+// dead, the log is rewritten.
 type history struct {
 	log  []record
 	cuts []recordPos // per slot: the oldest retained record, 0 = the whole chain; nil = all zero
@@ -53,7 +53,7 @@ func (r *record) old() Old {
 
 func (h *history) at(p recordPos) *record { return &h.log[p-1] }
 
-// cut returns the oldest record in the chain of slot i, 0 if no version was dropped.
+// cut returns the oldest record in the chain of slot i, or 0 if no version has been dropped.
 func (h *history) cut(i int) recordPos {
 	if h.cuts == nil {
 		return 0
@@ -61,9 +61,9 @@ func (h *history) cut(i int) recordPos {
 	return h.cuts[i]
 }
 
-// jumpDepth returns the depth of the record that one of the given depth jumps to. The depth is
-// a sum of numbers 2^k-1, largest first, as in a skew-binary counter; the smallest of them is
-// the length of the jump. So adding a version reads only one or two records of its chain.
+// jumpDepth returns the depth of the record that a record at the given depth jumps to. The depth is written
+// as a sum of numbers of the form 2^k-1, largest first, as in a skew-binary counter, and the smallest term is
+// the length of the jump. As a result, adding a version reads only one or two records of its chain.
 func jumpDepth(depth uint32) uint32 {
 	for left := depth; left > 0; {
 		part := uint32(1)<<(bits.Len32(left+1)-1) - 1
@@ -75,7 +75,7 @@ func jumpDepth(depth uint32) uint32 {
 	return 0
 }
 
-// push appends a version to the chain that starts at newest, and returns the chain's new start.
+// push appends a version to the chain that starts at the given position, and returns the chain's new start.
 func (h *history) push(newest recordPos, main int64, sub uint32, tombstone bool) recordPos {
 	if len(h.log) >= maxRecords {
 		panic(fmt.Sprintf("keyindex: %d older versions in one leaf, limit %d", len(h.log), maxRecords))
@@ -87,7 +87,7 @@ func (h *history) push(newest recordPos, main int64, sub uint32, tombstone bool)
 	if newest != 0 {
 		before := h.at(newest)
 		r.depth = before.depth
-		// Two jumps of equal length become one of twice that length plus one.
+		// Two jumps of equal length are combined into a single jump of twice that length plus one.
 		depth2 := jumpDepth(r.depth)
 		if r.depth-depth2 == depth2-jumpDepth(depth2) {
 			r.jump = 0
@@ -98,7 +98,7 @@ func (h *history) push(newest recordPos, main int64, sub uint32, tombstone bool)
 	}
 	r.depth++
 	if len(h.log) == cap(h.log) {
-		// A quarter more limits both copying and unused memory.
+		// Growing by a quarter limits both copying and unused memory.
 		grown := slices.Grow([]record(nil), len(h.log)+len(h.log)/4+4)
 		h.log = append(grown, h.log...)
 	}
@@ -106,8 +106,8 @@ func (h *history) push(newest recordPos, main int64, sub uint32, tombstone bool)
 	return recordPos(len(h.log))
 }
 
-// floor returns the newest version of a chain with main <= rev, and the next newer one; 0 if
-// there is none. It ignores the cut.
+// floor returns the newest version in a chain with main <= rev, and the next newer version. Each result is 0
+// if there is no such version. It ignores the cut.
 func (h *history) floor(newest recordPos, rev int64) (found, newer recordPos) {
 	p := newest
 	for p != 0 {
@@ -147,7 +147,7 @@ func (h *history) appendOlds(dst []Old, newest recordPos, i int) []Old {
 	return dst
 }
 
-// adopt copies a chain of another log to h and returns its start.
+// adopt copies a chain from another log into h and returns the start of the copy.
 func (h *history) adopt(olds []Old) recordPos {
 	var p recordPos
 	for i := range olds {

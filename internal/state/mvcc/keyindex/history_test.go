@@ -7,8 +7,8 @@ import (
 	"keelson/internal/base"
 )
 
-// TestHotKey writes very many versions of one key, while its neighbors are inserted, split
-// off, compacted and removed. Frozen roots must have their own versions only, although all
+// TestHotKey writes a large number of versions of one key while its neighbors are inserted, split
+// off, compacted and removed. Each frozen root must see only its own versions, even though all
 // copies of the leaf share one log.
 func TestHotKey(t *testing.T) {
 	const versions = 20_000
@@ -85,8 +85,8 @@ func TestHotKey(t *testing.T) {
 	}
 }
 
-// TestChainIsShort counts the steps to any version of a long chain. A compaction that visits
-// every record of a hot key needs few.
+// TestChainIsShort counts the steps needed to reach each version in a long chain. The count must be small,
+// because a compaction visits every record of a hot key.
 func TestChainIsShort(t *testing.T) {
 	const n = 1 << 16
 	var h history

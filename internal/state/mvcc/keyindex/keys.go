@@ -6,14 +6,14 @@ import (
 	"math"
 )
 
-// keys are the separators of an inner node, in one block of memory:
+// keys holds the separators of an inner node in one block of memory:
 //
 //	+-------+------------+-----------+----------+-----+
 //	| block | n x head   | n x end   | suffix 0 | ... |      block: see type block
 //	+-------+------------+-----------+----------+-----+
 //	          4 each       4 each
 //
-// end is the end of a suffix, relative to the first suffix.
+// Each "end" field is the offset at which a suffix ends, relative to the start of the first suffix.
 type keys struct{ block }
 
 const keyOverhead = 8 // head and end of one key
@@ -39,7 +39,7 @@ func (k keys) suffix(i int) []byte {
 // key returns key i in two parts.
 func (k keys) key(i int) splitKey { return splitKey{k.prefix(), k.suffix(i)} }
 
-// search returns the number of keys below key, and whether the next one is equal.
+// search returns the number of keys less than the given key, and whether the key itself is present.
 func (k keys) search(key []byte) (int, bool) {
 	lo, hi, rest := k.narrow(key)
 	for lo < hi {
@@ -66,8 +66,8 @@ func (k keys) childFor(key []byte) int {
 	return i
 }
 
-// remove returns the set without key i. It keeps the prefix, although the other keys may have a
-// longer one in common, until the node is packed again.
+// remove returns the set without key i. The prefix stays the same until the node is packed again, even if
+// the remaining keys have a longer prefix in common.
 func (k keys) remove(i int) block {
 	n := k.count()
 	if n == 1 {
@@ -95,7 +95,7 @@ func (k keys) remove(i int) block {
 	return out
 }
 
-// pack builds a set from sorted, distinct keys. There must be at least one.
+// pack builds a set from sorted, distinct keys. There must be at least one key.
 func pack(list []splitKey) block {
 	n := len(list)
 	plen := commonPrefix(list)

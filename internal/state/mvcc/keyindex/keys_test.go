@@ -33,8 +33,8 @@ func contents(k keys) []string {
 	return list
 }
 
-// TestKeysSearch searches every edge key in a set with every second one, with several common
-// prefixes.
+// TestKeysSearch searches for every edge key in a set that contains every other edge key. It tries several
+// common prefixes.
 func TestKeysSearch(t *testing.T) {
 	if i, ok := (keys{}).search([]byte("k")); i != 0 || ok {
 		t.Errorf("search in no keys = %d, %v", i, ok)

@@ -6,14 +6,14 @@ import (
 )
 
 // Loader builds a tree from sorted keys. It is several times faster than Put and fills nodes
-// better. Call Add for each key, then Tree once.
+// more densely. Call Add for each key, then call Tree once.
 type Loader struct {
 	t      *Tree
 	parts  []part // finished leaves, each with the separator before it
 	last   []byte // last key of the last leaf in parts
-	slots  []slot // of the next leaf
-	side   *side  // its older versions
-	arena  []byte // its keys, concatenated
+	slots  []slot // slots of the next leaf
+	side   *side  // older versions of the next leaf
+	arena  []byte // keys of the next leaf, concatenated
 	ends   []int
 	leases []int64
 }
@@ -21,8 +21,8 @@ type Loader struct {
 // NewLoader returns a loader for a new tree.
 func NewLoader() *Loader { return &Loader{t: New()} }
 
-// Add appends a key, which must be above all previous ones, with its older versions in
-// ascending order and its latest one. It copies everything.
+// Add appends a key with its older versions, in ascending order, and its latest version. The key must sort
+// after all previous keys. Add copies its arguments.
 func (l *Loader) Add(key []byte, olds []Old, latest Entry) {
 	l.checkOrder(key)
 	s := makeSlot(latest)
@@ -51,7 +51,7 @@ func (l *Loader) Add(key []byte, olds []Old, latest Entry) {
 	}
 }
 
-// checkOrder panics unless key is above the previous one.
+// checkOrder panics unless the given key sorts after the previous key.
 func (l *Loader) checkOrder(key []byte) {
 	prev := l.last
 	switch n := len(l.ends); {
@@ -95,8 +95,8 @@ func (l *Loader) flush() {
 	l.arena, l.ends, l.leases = l.arena[:0], l.ends[:0], l.leases[:0]
 }
 
-// Append appends the keys of o, which must all sort after the keys of l. o cannot be used
-// afterwards.
+// Append appends the keys of loader o, which must all sort after the keys of l. Loader o cannot be used
+// afterward.
 func (l *Loader) Append(o *Loader) {
 	if len(l.ends) > 0 {
 		l.flush()

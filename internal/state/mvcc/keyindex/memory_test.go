@@ -88,8 +88,8 @@ func TestReadsAllocateNothing(t *testing.T) {
 			root.ScanAll(lo, hi, func([]byte, []Old, Entry) bool { count++; return true })
 		},
 	} {
-		// With the race detector sync.Pool drops items at random, so scans may allocate their
-		// scratch.
+		// Under the race detector, sync.Pool drops items at random, so scans may have to allocate their
+		// scratch buffers.
 		if got := testing.AllocsPerRun(100, read); got > 0 && !(raceEnabled && got <= 3) {
 			t.Errorf("%s makes %.0f allocations", name, got)
 		}
@@ -109,8 +109,8 @@ func TestPutCopiesLittle(t *testing.T) {
 		tree.Freeze()
 	}
 	runtime.ReadMemStats(&after)
-	// 32 children take 512 bytes in each of two or three inner nodes. The share of a leaf's 1.5
-	// KiB and 4 deltas take 350.
+	// The 32 children take 512 bytes in each of two or three inner nodes. The amortized cost of copying
+	// a 1.5 KiB leaf, plus 4 deltas, comes to 350 bytes.
 	if got := (after.TotalAlloc - before.TotalAlloc) / puts; got > 2600 {
 		t.Errorf("a Put allocates %d bytes, limit %d", got, 2600)
 	}

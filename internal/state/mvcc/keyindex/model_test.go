@@ -44,7 +44,7 @@ func (m model) compact(key string, at int64) []base.Revision {
 	for keep < len(all) && all[keep].Rev.Main <= at {
 		keep++
 	}
-	// all[:keep] is at or before the compaction; the last of them may stay.
+	// The versions in all[:keep] are at or before the compaction. The last of them may be retained.
 	if keep > 0 && (!all[keep-1].Tombstone || all[keep-1].Rev.Main == at) {
 		keep--
 	}
@@ -94,7 +94,7 @@ func inRange(key string, lo, hi []byte) bool {
 	return key >= string(lo) && (hi == nil || key < string(hi))
 }
 
-// compare compares all methods of a Root for a range with the model.
+// compare checks the results of all Root methods for a range against the model.
 func compare(r Root, m model, lo, hi []byte, rev int64) error {
 	var all, live, at []string
 	for _, key := range m.sorted() {
@@ -143,8 +143,8 @@ func compare(r Root, m model, lo, hi []byte, rev int64) error {
 	return compareNumbers(r, lo, hi)
 }
 
-// compareNumbers compares AllCompare and First with a Scan, for numbers of the keys and numbers close to
-// them.
+// compareNumbers checks AllCompare and First against a Scan, using the keys' own numeric fields and
+// nearby values.
 func compareNumbers(r Root, lo, hi []byte) error {
 	var live []Entry
 	r.Scan(lo, hi, func(_ []byte, e Entry) bool {

@@ -8,7 +8,7 @@ import (
 	"keelson/internal/base"
 )
 
-// Node size limits, chosen by measurement.
+// These limits on node size were chosen by measurement.
 //
 // A larger leaf makes the tree flatter and gives the garbage collector fewer objects, while a smaller
 // leaf makes changes cheaper, because an insert copies the leaf's directory and sometimes its body.
@@ -20,28 +20,28 @@ import (
 // Key bytes are limited too, so that a node holds fewer keys if they are long. The common prefix does
 // not count, because splitting would not shrink it.
 const (
-	maxSlots       = 128      // keys of a leaf
+	maxSlots       = 128      // keys in a leaf
 	maxChildren    = 32       // children of an inner node
-	minChildren    = 2        // of an inner node after a split
-	maxSuffixBytes = 8 << 10  // key bytes of a node without the prefix
-	fillSlots      = 112      // keys that the Loader puts into a leaf, 88 %
-	fillChildren   = 28       // children that it puts into an inner node
+	minChildren    = 2        // children of an inner node after a split
+	maxSuffixBytes = 8 << 10  // key bytes in a node, excluding the prefix
+	fillSlots      = 112      // keys that the Loader puts into a leaf (88% full)
+	fillChildren   = 28       // children that the Loader puts into an inner node
 	loaderArena    = 64 << 10 // key bytes that the Loader collects before it builds a leaf
 	minRecord      = 6        // smallest size of a record without its suffix: six uvarints
 )
 
-// node is a leaf (children is nil) or an inner node (body and side are nil). A node whose gen
-// is below the tree's is frozen: readers may use it. No node inside a tree is empty. The fields
-// that a search needs are in the first 64 bytes.
+// node is a leaf, whose children field is nil, or an inner node, whose body and side fields are nil. A node
+// from an older generation than the tree's is frozen, and readers may be using it. No node inside a tree is
+// empty. The fields that a search needs are in the first 64 bytes.
 type node struct {
-	block    block // leaf: its dir; inner: len(children)-1 separators, its keys
+	block    block // a dir in a leaf; the len(children)-1 separator keys in an inner node
 	children []child
 	gen      uint64
 	side     *side  // leaf: nil if no key needs it
 	body     []byte // leaf: a record for each key, see dir
 	ownFrom  uint16 // leaf: records from this offset on are not shared with another node
 	ownDir   bool   // leaf: block is not shared with another node
-	// extremes is nil until it is needed after a change.
+	// extremes is computed on demand, and reset to nil when the node changes.
 	extremes atomic.Pointer[extremes]
 }
 
@@ -103,7 +103,7 @@ func (n *node) countLive(a, b int) int64 {
 	return live
 }
 
-// own makes the node of k writable: a frozen one is replaced by a copy that shares the
+// own makes k's node writable. A frozen node is replaced by a copy that shares the
 // directory, the body and the log of older versions.
 func (t *Tree) own(k *child) *node {
 	n := k.n
@@ -123,8 +123,8 @@ func (t *Tree) own(k *child) *node {
 	return c
 }
 
-// ownForInsert is like own for a leaf that is about to get a new key at index i. It also inserts an
-// element into each per-key side table.
+// ownForInsert is like the own method, for a leaf that is about to get a new key at index i. It also inserts
+// an element into each per-key side table.
 func (t *Tree) ownForInsert(k *child, i int) *node {
 	n := k.n
 	inPlace := n.gen == t.gen
@@ -159,7 +159,7 @@ func (n *node) add(i int, key []byte, s *slot) bool {
 		return false
 	}
 	suffix := key[len(prefix):]
-	// The total length of the suffixes is not stored. This is an upper bound of it.
+	// The total length of the suffixes is not stored, so we use an upper bound.
 	if len(n.body)-items*minRecord+len(suffix) > maxSuffixBytes {
 		return false
 	}
@@ -171,8 +171,8 @@ func (n *node) add(i int, key []byte, s *slot) bool {
 	return true
 }
 
-// insertAt returns s with v inserted at i, in place if allowed and possible, else in a new
-// array. append would double the array, which takes too much memory.
+// insertAt returns s with v inserted at index i. It works in place if that is allowed and possible, and
+// otherwise allocates a new array. It avoids append, which would double the array and waste memory.
 func insertAt[T any](s []T, i int, v T, inPlace bool) []T {
 	n := len(s)
 	if inPlace && n < cap(s) {
@@ -188,8 +188,8 @@ func insertAt[T any](s []T, i int, v T, inPlace bool) []T {
 	return out
 }
 
-// setLease sets the lease of slot i out of items. The table exists only if a key of the leaf
-// has a lease.
+// setLease sets the lease of slot i in a leaf with the given number of items. The lease table only exists if
+// some key in the leaf has a lease.
 func (n *node) setLease(i int, lease int64, items int) {
 	if n.side == nil || n.side.leases == nil {
 		if lease == 0 {
@@ -219,7 +219,7 @@ func (n *node) setCut(i int, p recordPos) {
 }
 
 // dropped counts records that are no longer in a chain, and rewrites the log when more than
-// half of it is dead. So each dropped record costs at most one copied record.
+// half of it is dead. This way, each dropped record causes at most one record to be copied.
 func (n *node) dropped(records int) {
 	s := n.side
 	s.dead += records

@@ -2,7 +2,7 @@ package keyindex
 
 import "keelson/internal/base"
 
-// Root is the index at one moment. It is an immutable value that any goroutine may read. It
+// Root is a point-in-time view of the index. It is an immutable value that any goroutine may read. It
 // keeps its nodes in memory. The zero Root is empty.
 //
 // In all methods, an empty lo means the lowest key, hi is exclusive, and a nil hi means no upper bound.
@@ -52,7 +52,7 @@ func (n *node) at(i int, rev int64) (Old, bool) {
 	return n.atSlot(&s, i, rev)
 }
 
-// atSlot is like at for a slot that has already been read.
+// atSlot is like the at method, for a slot that has already been read.
 func (n *node) atSlot(s *slot, i int, rev int64) (Old, bool) {
 	if s.main <= rev {
 		return Old{Rev: s.revision(), Tombstone: s.tombstone()}, true

@@ -7,8 +7,8 @@ import (
 	"keelson/internal/base"
 )
 
-// scratch has the buffers of a scan: for joining the two parts of a key, and for the older
-// versions of a key.
+// scratch holds the buffers that a scan uses to join the two parts of a key and to collect the key's
+// older versions.
 type scratch struct {
 	key     []byte
 	olds    []Old
@@ -18,8 +18,8 @@ type scratch struct {
 // scratchPool is shared by all Roots of a tree, so that a scan allocates nothing.
 type scratchPool struct{ pool sync.Pool }
 
-// maxScratch is the largest buffer that is reused, in bytes for keys and in half as many items
-// for older versions.
+// maxScratch limits the size of reused buffers. A key buffer may hold this many bytes, and a buffer of older
+// versions may hold half this many items.
 const maxScratch = 64 << 10
 
 func (p *scratchPool) get() *scratch {
@@ -35,8 +35,8 @@ func (p *scratchPool) put(s *scratch) {
 	}
 }
 
-// walk calls visit for the leaves with keys in [lo, hi), in order, with the indexes of these
-// keys. With liveOnly it skips subtrees without live keys. It returns false if visit did.
+// walk calls the visit function, in order, for each leaf that has keys in [lo, hi), passing the indexes of
+// those keys. If liveOnly is set, it skips subtrees without live keys. It returns false if any call does.
 func walk(k child, lo, hi []byte, liveOnly bool, visit func(n *node, from, to int) bool) bool {
 	n := k.n
 	if n == nil || liveOnly && k.live == 0 {
@@ -84,7 +84,7 @@ func (n *node) within(lo, hi []byte) (from, to int) {
 }
 
 // Scan yields the live keys in [lo, hi) in order with their latest version,
-// until yield returns false. key is valid only until yield returns.
+// until yield returns false. The key is valid only until yield returns.
 func (r Root) Scan(lo, hi []byte, yield func(key []byte, e Entry) bool) {
 	if r.top.n == nil {
 		return
@@ -104,7 +104,7 @@ func (r Root) Scan(lo, hi []byte, yield func(key []byte, e Entry) bool) {
 }
 
 // ScanAt yields the keys in [lo, hi) that were live at revision rev, in order, with the
-// revision of their version at that time, until yield returns false. key is valid only until
+// revision of their version at that time, until yield returns false. The key is valid only until
 // yield returns.
 func (r Root) ScanAt(lo, hi []byte, rev int64, yield func(key []byte, mod base.Revision) bool) {
 	if r.top.n == nil {
@@ -125,8 +125,8 @@ func (r Root) ScanAt(lo, hi []byte, rev int64, yield func(key []byte, mod base.R
 	r.pool.put(tmp)
 }
 
-// CountAt returns the number of keys in [lo, hi) that were live at revision rev. Unlike Count
-// it visits all of them.
+// CountAt returns the number of keys in [lo, hi) that were live at revision rev. Unlike Count,
+// it visits every key in the range.
 func (r Root) CountAt(lo, hi []byte, rev int64) int64 {
 	var live int64
 	walk(r.top, lo, hi, false, func(n *node, from, to int) bool {
@@ -166,8 +166,8 @@ func (n *node) countAt(from, to int, rev int64) (live int64) {
 }
 
 // ScanAll yields every key in [lo, hi), including tombstones, in order, with its older versions
-// (ascending) and its latest one, until yield returns false. key and olds are valid only until
-// yield returns.
+// (ascending) and its latest version, until yield returns false. The key and olds slices are valid only
+// until yield returns.
 func (r Root) ScanAll(lo, hi []byte, yield func(key []byte, olds []Old, latest Entry) bool) {
 	if r.top.n == nil {
 		return
@@ -190,18 +190,18 @@ func (r Root) ScanAll(lo, hi []byte, yield func(key []byte, olds []Old, latest E
 	r.pool.put(tmp)
 }
 
-// joiner joins prefix and suffix of the keys of one leaf. The prefix is copied once.
+// joiner reassembles the keys of one leaf from their prefix and suffixes. The prefix is copied only once.
 type joiner struct {
 	tmp     *scratch
 	n       *node
 	offsets []byte
 	prefix  int  // length of the prefix
-	slot    slot // of the key returned last
+	slot    slot // slot of the most recently returned key
 }
 
 const lineBytes = 64 // usual size of a cache line
 
-// join prepares reading the keys in [from, to) of a leaf.
+// join returns a joiner for reading the keys of a leaf at indexes [from, to).
 func (n *node) join(tmp *scratch, from, to int) joiner {
 	// The records are in insertion order. Touching the whole body first lets the CPU overlap the
 	// cache misses.

@@ -57,8 +57,8 @@ func middle(list []splitKey) int {
 	}
 }
 
-// leafCuts returns the positions at which list must be split into leaves. added is the index
-// of the key that was added, or -1.
+// leafCuts returns the positions at which the list must be split into leaves. The added argument is the
+// index of the key that was just added, or -1 if there is none.
 func leafCuts(cuts []int, list []splitKey, offset, added int) []int {
 	n := len(list)
 	if n < 2 || n <= maxSlots && fits(list) {
@@ -76,9 +76,8 @@ func leafCuts(cuts []int, list []splitKey, offset, added int) []int {
 	return leafCuts(cuts, list[m:], offset+m, -1)
 }
 
-// cutLeaf stores the keys and slots of the working lists in the leaf of k, and splits it if it
-// is too large. The writer owns the leaf, and its side table is complete. It returns the new
-// leaves.
+// cutLeaf stores the keys and slots from the working lists in k's leaf, and splits the leaf if it is too
+// large. The writer must own the leaf, and the leaf's side table must be complete. It returns the new leaves.
 func (t *Tree) cutLeaf(k *child, added int) []part {
 	defer t.clearList()
 	n, list, slots := k.n, t.list, t.slots
@@ -142,8 +141,8 @@ func (t *Tree) logOwner(n *node, cuts []int) int {
 	return logOwner
 }
 
-// takeSide gives n its share of src's side table. n receives the given slots, which start at index
-// from in src. Slots whose older versions move to another log are updated.
+// takeSide gives n its share of src's side table. Node n receives the given slots, which start at the given
+// index in src. Slots whose older versions move to another log are updated.
 func (n *node) takeSide(src *node, from int, slots []slot, logOwner bool) {
 	if src.side == nil {
 		return
@@ -188,8 +187,8 @@ func (t *Tree) addChildren(k *child, i int, more []part) []part {
 	return t.cutInner(k, atEnd)
 }
 
-// innerCuts is leafCuts for the children of an inner node; list has the separators between
-// them.
+// innerCuts is like leafCuts, but for the children of an inner node. The list holds the separators between
+// the children.
 func innerCuts(cuts []int, list []splitKey, offset int, atEnd bool) []int {
 	n := len(list) + 1
 	if n < 2*minChildren || n <= maxChildren && fits(list) {
@@ -204,9 +203,8 @@ func innerCuts(cuts []int, list []splitKey, offset int, atEnd bool) []int {
 	return innerCuts(cuts, list[m:], offset+m, false)
 }
 
-// cutInner stores the separators of the working list in the inner node of k, whose children are
-// complete, and splits it if it is too large. The separator between two parts moves to the
-// parent.
+// cutInner stores the separators from the working list in k's inner node, whose children must be
+// complete, and splits the node if it is too large. The separator between two parts moves to the parent.
 func (t *Tree) cutInner(k *child, atEnd bool) []part {
 	defer t.clearList()
 	n, list := k.n, t.list

@@ -14,7 +14,7 @@ func (s splitKey) from(i int) []byte {
 	return s.suffix[i-len(s.prefix):]
 }
 
-// copyRange copies the bytes in [lo, hi) of the key and returns their number.
+// copyRange copies the bytes in [lo, hi) of the key to dst and returns the number of bytes copied.
 func (s splitKey) copyRange(dst []byte, lo, hi int) int {
 	at := lo
 	for at < hi {
@@ -51,7 +51,7 @@ func (s splitKey) below(o splitKey) bool {
 	return n == s.len() || s.from(n)[0] < o.from(n)[0]
 }
 
-// separator returns the shortest key that is above left and at or below right.
+// separator returns the shortest key k such that left < k <= right.
 func separator(left, right splitKey) []byte {
 	sep := make([]byte, left.common(right)+1)
 	right.copyRange(sep, 0, len(sep))

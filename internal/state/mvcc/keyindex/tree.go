@@ -29,8 +29,8 @@ func (t *Tree) Freeze() Root {
 	return t.Peek()
 }
 
-// Peek returns a Root for the writer's own reads. Unlike Freeze it does not make later writes
-// copy nodes. It is valid only until the tree changes, and for this goroutine.
+// Peek returns a Root for the writer's own reads. Unlike Freeze, it does not force later writes to
+// copy nodes. The Root is valid only until the tree changes, and only on the writer's goroutine.
 func (t *Tree) Peek() Root { return Root{top: t.root, pool: t.pool} }
 
 // Get returns the latest version of key, which may be a tombstone.
@@ -39,17 +39,17 @@ func (t *Tree) Get(key []byte) (Entry, bool) { return t.Peek().Get(key) }
 // Cursor is the position of a key in the tree, or where it would be inserted. It is valid until
 // the tree changes or Locate is called again.
 type Cursor struct {
-	// Entry is the latest version of the key, which may be a tombstone. It is set only if
-	// Found.
+	// Entry is the latest version of the key, which may be a tombstone. It is only set if
+	// Found is true.
 	Entry Entry
 	Found bool
 
 	key []byte
 	at  int    // index in the leaf
-	of  uint64 // Tree.lookups
+	of  uint64 // value of Tree.lookups when the cursor was created
 }
 
-// Locate looks up a key. PutAt then needs no second search.
+// Locate looks up a key and returns a Cursor, which saves PutAt a second search.
 func (t *Tree) Locate(key []byte) Cursor {
 	t.lookups++
 	t.path = t.path[:0]
@@ -76,14 +76,14 @@ func (t *Tree) Len() int64 { return t.root.live }
 // Valid reports whether a Cursor is still valid.
 func (t *Tree) Valid(s *Cursor) bool { return s.of != 0 && s.of == t.lookups }
 
-// Put makes e the latest version of key, and the previous one an older version. It copies the
-// key. e.Mod must be after the key's latest revision.
+// Put makes e the latest version of the key and keeps the previous version as an older version. It copies
+// the key. e.Mod must be after the key's latest revision.
 func (t *Tree) Put(key []byte, e Entry) {
 	cursor := t.Locate(key)
 	t.PutAt(&cursor, e)
 }
 
-// PutAt is Put for the key at a valid Cursor.
+// PutAt is like Put, but for the key at the given Cursor, which must be valid.
 func (t *Tree) PutAt(cursor *Cursor, e Entry) {
 	if !t.Valid(cursor) {
 		panic(fmt.Sprintf("keyindex: cursor of lookup %d is used after lookup %d", cursor.of, t.lookups))
@@ -102,8 +102,8 @@ func (t *Tree) PutAt(cursor *Cursor, e Entry) {
 	t.grow(t.put(&t.root, t.path, cursor, s, e.Lease))
 }
 
-// put adds a version below k. The writer owns the memory of k. path leads from k to the leaf.
-// If the node of k is split, k becomes the first part and put returns the others.
+// put adds a version to the subtree rooted at k, following the given path from k to the leaf. The writer must
+// own the memory of k. If k's node is split, k becomes the first part and the other parts are returned.
 func (t *Tree) put(k *child, path []int, cursor *Cursor, s slot, lease base.LeaseID) []part {
 	if len(path) == 0 {
 		return t.putLeaf(k, cursor, s, lease)

@@ -47,7 +47,7 @@ func TestCountAfterEveryChange(t *testing.T) {
 	}
 }
 
-// TestGrowAndEmpty fills a tree of several levels in several orders and empties it in others.
+// TestGrowAndEmpty fills a multilevel tree in various key orders and empties it in different orders.
 // Small nodes must merge.
 func TestGrowAndEmpty(t *testing.T) {
 	n := 30_000
@@ -111,7 +111,7 @@ func countLeaves(n *node) int {
 	return sum
 }
 
-// TestHugeKeys inserts keys of the largest size of a request between small ones, with and
+// TestHugeKeys inserts keys as large as the largest request between small keys, with and
 // without a common prefix.
 func TestHugeKeys(t *testing.T) {
 	const huge = 3 << 19 // 1.5 MiB
