@@ -75,8 +75,15 @@ func dialUntil(life context.Context, dial dialFunc) dialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		stop := context.AfterFunc(life, cancel)
-		defer stop()
+		// context.AfterFunc would do, but a context cancels its children in an order that depends on their
+		// addresses once it has more than eight, and then the simulator cannot replay a seed.
+		go func() {
+			select {
+			case <-life.Done():
+				cancel()
+			case <-ctx.Done():
+			}
+		}()
 		return dial(ctx, network, address)
 	}
 }
