@@ -101,6 +101,19 @@ func (m *member) start(n network) error {
 	return nil
 }
 
+// runsEtcd reports whether the member's program is one of the etcd releases.
+func (m *member) runsEtcd() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, variable := range etcdVariables {
+		path, err := exec.LookPath(os.Getenv(variable))
+		if err == nil && path == m.binary {
+			return true
+		}
+	}
+	return false
+}
+
 // setBinary sets the program to run the next time the member starts.
 func (m *member) setBinary(binary string) {
 	m.mu.Lock()

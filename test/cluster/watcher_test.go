@@ -51,7 +51,9 @@ func (w *watcher) run(ctx context.Context) {
 	defer conn.Close()
 	w.next = 1
 	for ctx.Err() == nil && !w.m.isRemoved() {
-		s := witness.WatchSession{Member: w.m.number, Start: w.next, Prev: w.prev}
+		// etcd 3.7.5 has been seen to omit an event's previous value in a cluster without any Keelson
+		// member, so only Keelson is asked for previous values.
+		s := witness.WatchSession{Member: w.m.number, Start: w.next, Prev: w.prev && !w.m.runsEtcd()}
 		err := watch(ctx, conn, &s, func(a witness.WatchAnswer) bool {
 			if n := len(a.Events); n > 0 {
 				w.next = a.Events[n-1].Pair.Mod + 1
