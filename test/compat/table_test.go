@@ -23,7 +23,7 @@ func TestTable(t *testing.T) {
 	ask := func() ([]byte, error) {
 		etcd := startEtcd(t, serverOptions{dir: filepath.Join(t.TempDir(), "etcd"), noSync: true})
 		run := exec.CommandContext(t.Context(), binary, "-test.run=^TestTable$", "-test.v", "-test.timeout=20m")
-		run.Dir = filepath.Join("..", "table")
+		run.Dir = filepath.Join("..", "apitable")
 		run.Env = append(cleanEnvironment(), "KEELSON_TABLE_TARGET="+strings.TrimPrefix(etcd.clientURL, "http://"))
 		return run.CombinedOutput()
 	}
