@@ -37,6 +37,8 @@ test: ## Run the short tests and a three-member smoke test; needs only Go [RUN=r
 test-all: ## Run every test, including the comparisons with etcd [SUITE=compat RUN=regexp]
 	@$(RUNNER) $(or $(SUITE),all)
 
+# The linter's cache records file paths, so a cache that is shared with another clone reports that clone's files.
+lint: export GOLANGCI_LINT_CACHE := $(CURDIR)/bin/lint-cache
 lint: ## Run golangci-lint
 	$(GOLANGCI_LINT) run
 
