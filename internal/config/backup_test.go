@@ -9,10 +9,10 @@ import (
 func TestBackupFlags(t *testing.T) {
 	c := ok(t, "--backup-url s3://b/p --backup-recipients keys.txt", []string{"KEELSON_BACKUP_SCHEDULE=0 2,14 * * *"}, "")
 	if b := c.Backup; b.Recipients != "keys.txt" || b.Schedule != "0 2,14 * * *" || b.LogInterval != 10*time.Second {
-		t.Errorf("%+v", b)
+		t.Errorf("Backup = %+v, want the given recipients and schedule, and a log interval of 10s", b)
 	}
 	if _, out := parse("--backup-url file:///b", []string{"KEELSON_BACKUP_SCHEDULE=daily"}, ""); out.Err == nil {
-		t.Error("accepted a schedule that is none")
+		t.Error("parse accepted the invalid schedule \"daily\", want an error")
 	}
 	for args, want := range map[string]string{
 		"--backup-interval 1s":                             "", // without --backup-url nothing is checked
@@ -27,7 +27,7 @@ func TestBackupFlags(t *testing.T) {
 	} {
 		_, out := parse(args, nil, "")
 		if got := out.Err; (got == nil) != (want == "") || got != nil && !strings.Contains(got.Error(), want) {
-			t.Errorf("%s: %v, want %q", args, got, want)
+			t.Errorf("parse(%q): got error %v, want %q", args, got, want)
 		}
 	}
 }

@@ -35,25 +35,25 @@ func TestUseDefaultHost(t *testing.T) {
 
 func TestArchAndSubCommands(t *testing.T) {
 	if _, ok := CheckArch("amd64", nil); !ok {
-		t.Error("amd64")
+		t.Error("CheckArch(\"amd64\") = false, want true")
 	}
 	if line, ok := CheckArch(
 		"riscv64",
 		nil,
 	); ok ||
 		line != "etcd on unsupported platform without ETCD_UNSUPPORTED_ARCH=riscv64 set\n" {
-		t.Error(line, ok)
+		t.Errorf("CheckArch(\"riscv64\") = %q, %v; want the unsupported platform message and false", line, ok)
 	}
 	if line, ok := CheckArch("riscv64", []string{"ETCD_UNSUPPORTED_ARCH=riscv64"}); !ok || line == "" {
-		t.Error(line, ok)
+		t.Errorf("CheckArch(\"riscv64\") with ETCD_UNSUPPORTED_ARCH set = %q, %v; want a warning and true", line, ok)
 	}
 	for _, word := range []string{"gateway", "grpc-proxy"} {
 		if !SubCommand([]string{word, "start"}) {
-			t.Error(word)
+			t.Errorf("SubCommand(%q) = false, want true", word)
 		}
 	}
 	if SubCommand([]string{"--name", "gateway"}) {
-		t.Error("only the first word counts")
+		t.Error("SubCommand(--name gateway) = true, want false because only the first argument counts")
 	}
 }
 
@@ -71,10 +71,10 @@ func FuzzConfigFile(f *testing.F) {
 		}
 		c, out := parse("--config-file=f", nil, file)
 		if out.Err == nil && !out.Done && c.DataDir == "" {
-			t.Error("accepted without a data directory")
+			t.Error("parse accepted a configuration without a data directory")
 		}
 		if out.Done && out.Stderr == "" {
-			t.Error("ended without a word")
+			t.Error("parsing ended the program without a message on stderr")
 		}
 	})
 }

@@ -22,7 +22,7 @@ func etcdFacts(t *testing.T, sort string) (rows [][]string) {
 		}
 	}
 	if len(rows) == 0 {
-		t.Fatal("no facts of sort " + sort)
+		t.Fatalf("the recorded facts about etcd have no rows of kind %q", sort)
 	}
 	return rows
 }
@@ -76,18 +76,18 @@ func TestFlagsAreEtcds(t *testing.T) {
 			}
 			_, out := parse("--"+name+"="+bad[0], nil, "")
 			if out.Code != 2 || !strings.HasPrefix(out.Stderr, want+"\n") {
-				t.Errorf("%d %q, want %q", out.Code, out.Stderr, want)
+				t.Errorf("--%s: got exit code %d and stderr %q, want 2 and %q", name, out.Code, out.Stderr, want)
 			}
 		}
 		if kind == "bool" || kind == "ignored" { // no value is needed
 			if _, out := parse("--"+name+" --version", nil, ""); out.Code != 0 {
-				t.Errorf("--%s: %+v", name, out)
+				t.Errorf("--%s without a value: got %+v, want exit code 0", name, out)
 			}
 		}
 	}
 	for name := range ours {
 		if !theirs[name] {
-			t.Errorf("--%s is no flag of etcd: say so in docs/reference/configuration.md and here", name)
+			t.Errorf("etcd has no flag --%s; list it in docs/reference/configuration.md and in this test", name)
 		}
 	}
 }
@@ -119,28 +119,29 @@ func TestFlagsThatAreGone(t *testing.T) {
 		if !accepted {
 			if want := "flag provided but not defined: -" + name + "\n"; flag.Code != 2 ||
 				!strings.HasPrefix(flag.Stderr, want) {
-				t.Errorf("--%s: %d %q", name, flag.Code, flag.Stderr)
+				t.Errorf("--%s: got exit code %d and stderr %q, want 2 and %q", name, flag.Code, flag.Stderr, want)
 			}
 			if !strings.Contains(notes(env), "unrecognized environment variable") ||
 				!strings.Contains(notes(file), "unrecognized key") {
-				t.Errorf("%s: %+v %+v", name, env, file)
+				t.Errorf("%s: got %+v from the environment and %+v from the file, want both to be unrecognized",
+					name, env, file)
 			}
 			continue
 		}
 		for _, out := range []Outcome{flag, env, file} {
 			if out.Err != nil || out.Fatal != nil || out.Done {
-				t.Errorf("%s: %+v", name, out)
+				t.Errorf("%s: got %+v, want the option to be accepted", name, out)
 			}
 			if said := notes(
 				out,
 			); value != "" && !strings.Contains(said, "was renamed") &&
 				!strings.Contains(said, "has no effect") {
-				t.Errorf("%s: no warning in %q", name, said)
+				t.Errorf("%s: notes = %q, want a warning that the option was renamed or has no effect", name, said)
 			}
 		}
 	}
 	if len(known) > 0 {
-		t.Errorf("no flags of etcd: %v", known)
+		t.Errorf("these flags are not among etcd's: %v", known)
 	}
 }
 
@@ -194,7 +195,7 @@ func TestFormerNames(t *testing.T) {
 			env = []string{row.env}
 		}
 		if got := row.got(ok(t, row.args, env, row.file)); got != row.want {
-			t.Errorf("%s %s %s: %v, want %v", row.args, row.env, row.file, got, row.want)
+			t.Errorf("args %q, environment %q, file %q: got %v, want %v", row.args, row.env, row.file, got, row.want)
 		}
 	}
 }
@@ -213,7 +214,7 @@ func TestUnknownKeys(t *testing.T) {
 		}
 	}
 	if want := []string{"client-transport-security.cert-fiel", "nmae"}; !slices.Equal(keys, want) {
-		t.Errorf("%q, want %q", keys, want)
+		t.Errorf("unrecognized keys = %q, want %q", keys, want)
 	}
 }
 
@@ -235,17 +236,17 @@ func TestFileKeysAreEtcds(t *testing.T) {
 		theirs = append(theirs, name)
 		o, ok := ours[name]
 		if !ok {
-			t.Errorf("key %s is not known", name)
+			t.Errorf("etcd's configuration key %s is not recognized", name)
 			continue
 		}
 		wrong := map[string]string{"number": `"5"`, "bool": `"true"`, "list": `"a"`, "text": `{"a":1}`}[kind]
 		if err := o.file(json.RawMessage(wrong)); err == nil && name != "v2-deprecation" {
-			t.Errorf("key %s takes %s", name, wrong)
+			t.Errorf("key %s accepted %s, want a type error", name, wrong)
 		}
 	}
 	for k := range ours {
 		if !slices.Contains(theirs, k) {
-			t.Errorf("key %s is not etcd's", k)
+			t.Errorf("key %s is recognized, but etcd has no such key", k)
 		}
 	}
 }

@@ -12,13 +12,13 @@ import (
 func TestHelpAndVersion(t *testing.T) {
 	_, out := parse("--help", nil, "")
 	if !out.Done || out.Code != 0 {
-		t.Fatalf("%+v", out)
+		t.Fatalf("--help: got %+v, want an exit with code 0", out)
 	}
 	golden.File(t, filepath.Join("testdata", "help.txt"), "--- stderr\n"+out.Stderr+"--- stdout\n"+out.Stdout)
 	_, out = parse("--version", nil, "")
 	golden.File(t, filepath.Join("testdata", "version.txt"), out.Stdout)
 	if _, short := parse("-h", nil, ""); short.Code != 0 || short.Stdout == "" {
-		t.Errorf("-h: %+v", short)
+		t.Errorf("-h: got %+v, want exit code 0 and text on stdout", short)
 	}
 }
 

@@ -21,7 +21,7 @@ func TestInitialCluster(t *testing.T) {
 		ic, err := ParseInitialCluster(row.in)
 		if err != nil || row.err != "" {
 			if err == nil || err.Error() != row.err {
-				t.Errorf("%s: %v, want %s", row.in, err, row.err)
+				t.Errorf("ParseInitialCluster(%q): got error %v, want %q", row.in, err, row.err)
 			}
 			continue
 		}
@@ -47,7 +47,7 @@ func FuzzInitialCluster(f *testing.F) {
 		}
 		again, err := ParseInitialCluster(ic.String())
 		if err != nil || again.String() != ic.String() || again.HasDuplicateURL() != ic.HasDuplicateURL() {
-			t.Fatalf("%q became %q (%v)", ic, again, err)
+			t.Fatalf("ParseInitialCluster(%q) = %q, %v; want the same cluster", ic, again, err)
 		}
 	})
 }

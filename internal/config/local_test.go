@@ -16,10 +16,10 @@ func TestLocalAddress(t *testing.T) {
 	} {
 		cfg, out := parse(c.args, nil, "")
 		if out.Err != nil || out.Done {
-			t.Fatalf("%s: %+v", c.args, out)
+			t.Fatalf("parse(%q) = %+v, want a valid configuration", c.args, out)
 		}
 		if got := cfg.LocalAddress(); got != c.want {
-			t.Errorf("%s: %q, want %q", c.args, got, c.want)
+			t.Errorf("%s: LocalAddress() = %q, want %q", c.args, got, c.want)
 		}
 	}
 }
@@ -35,10 +35,10 @@ func TestOpenPeerURLs(t *testing.T) {
 	} {
 		cfg, out := parse(c.args, nil, "")
 		if out.Err != nil || out.Done {
-			t.Fatalf("%s: %+v", c.args, out)
+			t.Fatalf("parse(%q) = %+v, want a valid configuration", c.args, out)
 		}
 		if got := strings.Join(cfg.OpenPeerURLs(), " "); got != c.want {
-			t.Errorf("%s: %q, want %q", c.args, got, c.want)
+			t.Errorf("%s: OpenPeerURLs() = %q, want %q", c.args, got, c.want)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func ok(t *testing.T, args string, env []string, file string) Config {
 	t.Helper()
 	c, out := parse(args, env, file)
 	if out.Done || out.Err != nil || out.Fatal != nil {
-		t.Fatalf("%q %q %q: %+v", args, env, file, out)
+		t.Fatalf("parse(%q, %q, %q) = %+v, want a valid configuration", args, env, file, out)
 	}
 	return c
 }
@@ -66,11 +66,11 @@ func TestDefaults(t *testing.T) {
 		{"streams", fmt.Sprint(c.Limits.MaxConcurrentStreams), "4294967295"},
 	} {
 		if row.got != row.want {
-			t.Errorf("%s: %s, want %s", row.name, row.got, row.want)
+			t.Errorf("default of %s = %s, want %s", row.name, row.got, row.want)
 		}
 	}
 	if q, ok := c.Storage.Quota(); !ok || q != 2147483648 {
-		t.Errorf("quota %d %v", q, ok)
+		t.Errorf("Quota() = %d, %v; want 2147483648, true", q, ok)
 	}
 }
 
@@ -364,7 +364,7 @@ func TestConflictIsFatal(t *testing.T) {
 				out.Fatal.Msg,
 				"conflicting environment variable is shadowed by corresponding command-line flag (either unset",
 			) {
-			t.Errorf("%s: %+v", env, out)
+			t.Errorf("--name with %s: got %+v, want a fatal error about the conflicting variable", env, out)
 		}
 	}
 	// With a configuration file, both flags and variables are ignored, so they do not conflict.
@@ -401,14 +401,14 @@ func TestNotes(t *testing.T) {
 		"",
 	)
 	if out.Err != nil || strings.Contains(notes(out), "s3cret") {
-		t.Errorf("a password in the log: %s %v", notes(out), out.Err)
+		t.Errorf("got notes %q and error %v, want no password in the notes and no error", notes(out), out.Err)
 	}
 	_, out = parse("--config-file=f", nil, "name: x")
 	if !strings.HasPrefix(
 		notes(out),
 		"info loaded server configuration, other configuration command line flags and environment variables will be ignored if provided map[path:f]\n",
 	) {
-		t.Errorf("file: %s", notes(out))
+		t.Errorf("notes = %q, want the first to say that the configuration file was loaded", notes(out))
 	}
 }
 
@@ -416,6 +416,6 @@ func TestNotes(t *testing.T) {
 func TestBrokenLogOptions(t *testing.T) {
 	c, out := parse("--log-format=x --log-outputs=a.log", nil, "")
 	if out.Err == nil || c.Log.Format != "json" || c.Log.Outputs[0] != "default" {
-		t.Errorf("%+v %v", c.Log, out.Err)
+		t.Errorf("got log options %+v and error %v, want the default options and an error", c.Log, out.Err)
 	}
 }

@@ -71,7 +71,8 @@ func TestModestClientPassesBacklog(t *testing.T) {
 			r, resp := c.once(t), &pb.PutResponse{}
 			must(t, errors.Join(r.err, proto.Unmarshal(r.msg, resp)))
 			if passed := resp.Header.Revision < last; passed != (fair && i == len(calls)-1) {
-				t.Fatalf("fair %v: put %d has revision %d after %d", fair, i, resp.Header.Revision, last)
+				t.Fatalf("fair=%v: put %d has revision %d after %d; want only the last put to overtake, if fair",
+					fair, i, resp.Header.Revision, last)
 			}
 			last = resp.Header.Revision
 		}
@@ -107,7 +108,7 @@ func TestRefusedWritesAreNotApplied(t *testing.T) {
 	}
 	must(t, f.put(&pb.PutRequest{Key: []byte("last")}))
 	if got := f.revision() - 2; got != applied || applied > 500 {
-		t.Errorf("%d writes were applied, %d acknowledged", got, applied)
+		t.Errorf("%d writes were applied and %d acknowledged, want equal counts of at most 500", got, applied)
 	}
 }
 
@@ -214,7 +215,8 @@ func TestLanesOfWrites(t *testing.T) {
 		w := &waiter{kind: c.kind, from: admission.Origin{Peer: peerAt(1)}}
 		f.setTicket(w, body)
 		if !w.hasTicket() || w.ticket.Lane != c.lane || w.ticket.NoExpiry != (c.kind == wire.KindLeaseGrant) {
-			t.Errorf("%v: lane %v, no expiry %v", c.request, w.ticket.Lane, w.ticket.NoExpiry)
+			t.Errorf("%v: got lane %v and NoExpiry %v, want lane %v and NoExpiry only for a lease grant",
+				c.request, w.ticket.Lane, w.ticket.NoExpiry, c.lane)
 		}
 	}
 }
@@ -259,7 +261,7 @@ func TestEachBulkReadWaits(t *testing.T) {
 		for f.Queues.Report(late).Lanes[admission.Bulk].Queued == 0 {
 			runtime.Gosched()
 			if len(done) > 0 {
-				t.Fatalf("%v did not wait", request)
+				t.Fatalf("read %v finished at once, want it to wait for its turn", request)
 			}
 		}
 		f.tickQueues(late)

@@ -124,7 +124,7 @@ func TestAsyncBatch(t *testing.T) {
 		id, err := f.PutAsync(putRequest(t, &pb.PutRequest{Key: fmt.Append(nil, i), Value: []byte("v")}), c)
 		must(t, err)
 		if id == 0 || string(c.raw) == "" {
-			t.Fatal("no ID, or nothing kept")
+			t.Fatalf("got request ID %d and kept bytes %q, want both to be set", id, string(c.raw))
 		}
 	}
 	f.Submit()
@@ -134,7 +134,7 @@ func TestAsyncBatch(t *testing.T) {
 		var p pb.PutResponse
 		must(t, proto.Unmarshal(r.msg, &p))
 		if p.Header.Revision != int64(i+2) {
-			t.Fatalf("put %d has revision %d", i, p.Header.Revision)
+			t.Fatalf("revision of put %d = %d, want %d", i, p.Header.Revision, i+2)
 		}
 		f.Abandon(0, context.Canceled) // an unknown ID
 	}
@@ -153,7 +153,7 @@ func TestAsyncBatch(t *testing.T) {
 		RequestRange: &pb.RangeRequest{Key: []byte("x")}}}}}), txn)
 	must(t, err)
 	if !ok {
-		t.Fatal("a writing transaction was left")
+		t.Fatal("a writing transaction was declined, want it accepted asynchronously")
 	}
 	f.Submit()
 	var d pb.DeleteRangeResponse
@@ -161,12 +161,13 @@ func TestAsyncBatch(t *testing.T) {
 	var x pb.TxnResponse
 	must(t, proto.Unmarshal(txn.once(t).msg, &x))
 	if d.Deleted != 1 || len(d.PrevKvs) != 1 || !x.Succeeded || len(x.Responses[1].GetResponseRange().Kvs) != 1 {
-		t.Fatalf("%v %v", &d, x.Succeeded)
+		t.Fatalf("got delete response %v and Succeeded = %v; want 1 pair deleted, true, and 1 pair read",
+			&d, x.Succeeded)
 	}
 	flusher.mu.Lock()
 	defer flusher.mu.Unlock()
 	if flusher.n == 0 {
-		t.Fatal("never flushed")
+		t.Fatal("the responses were never flushed")
 	}
 }
 
@@ -197,14 +198,14 @@ func TestAsyncEnds(t *testing.T) {
 			rid, ok, err := f.RangeAsync(rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), r)
 			must(t, err)
 			if !ok {
-				t.Fatal("a read of one key was left")
+				t.Fatal("a read of one key was declined, want it accepted asynchronously")
 			}
 			for _, n := range []uint64{id, rid, id, rid} { // the second calls have no effect
 				f.Abandon(n, c.cause)
 			}
 			for _, d := range []*told{w, r} {
 				if got := d.once(t); !errors.Is(got.err, c.want) {
-					t.Fatal(got.err)
+					t.Fatalf("abandoned request: got error %v, want %v", got.err, c.want)
 				}
 			}
 		})
@@ -218,10 +219,10 @@ func TestAsyncEnds(t *testing.T) {
 		_, _, err = f.RangeAsync(rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), r)
 		must(t, err)
 		if got := advanceUntil(f, time.Second, w.got, "the timeout"); !errors.Is(got.err, errs.ErrRawDeadline) {
-			t.Fatal(got.err)
+			t.Fatalf("write that timed out: got error %v, want %v", got.err, errs.ErrRawDeadline)
 		}
 		if got := advanceUntil(f, time.Second, r.got, "the timeout"); !errors.Is(got.err, errs.ErrTimeout) {
-			t.Fatal(got.err)
+			t.Fatalf("read that timed out: got error %v, want %v", got.err, errs.ErrTimeout)
 		}
 	})
 	t.Run("stop", func(t *testing.T) {
@@ -235,12 +236,12 @@ func TestAsyncEnds(t *testing.T) {
 		f.stop()
 		for _, d := range []*told{w, r} {
 			if got := d.once(t); !errors.Is(got.err, errs.ErrStopped) {
-				t.Fatal(got.err)
+				t.Fatalf("request pending at shutdown: got error %v, want %v", got.err, errs.ErrStopped)
 			}
 		}
 		late := newTold()
 		if _, err := f.PutAsync(putRequest(t, put), late); !errors.Is(err, errs.ErrStopped) {
-			t.Fatal(err)
+			t.Fatalf("PutAsync after shutdown: got error %v, want %v", err, errs.ErrStopped)
 		}
 	})
 	t.Run("too large", func(t *testing.T) {
@@ -252,7 +253,7 @@ func TestAsyncEnds(t *testing.T) {
 			err,
 			errs.ErrRequestTooLarge,
 		) {
-			t.Fatal(err)
+			t.Fatalf("PutAsync above the size limit: got error %v, want %v", err, errs.ErrRequestTooLarge)
 		}
 	})
 	t.Run("refused by the machine", func(t *testing.T) {
@@ -262,7 +263,7 @@ func TestAsyncEnds(t *testing.T) {
 		must(t, err)
 		f.Submit()
 		if got := w.once(t); !errors.Is(got.err, errs.ErrLeaseNotFound) {
-			t.Fatal(got.err)
+			t.Fatalf("put with an unknown lease: got error %v, want %v", got.err, errs.ErrLeaseNotFound)
 		}
 	})
 }
@@ -286,19 +287,19 @@ func TestReadsNow(t *testing.T) {
 		return &r, ok
 	}
 	if r, ok := read(&pb.RangeRequest{Key: []byte("k001")}); !ok || len(r.Kvs) != 1 {
-		t.Fatalf("one key: %v %v", ok, r)
+		t.Fatalf("ReadNow of one key: got ok = %v and %v, want true and 1 pair", ok, r)
 	}
 	if r, ok := read(
 		&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Limit: 5},
 	); !ok || len(r.Kvs) != 5 ||
 		r.Count != 2*smallRange {
-		t.Fatalf("limited: %v %v", ok, r)
+		t.Fatalf("ReadNow with limit 5: got ok = %v and %v, want true, 5 pairs and count %d", ok, r, 2*smallRange)
 	}
 	if r, ok := read(
 		&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true},
 	); !ok ||
 		r.Count != 2*smallRange {
-		t.Fatalf("count: %v %v", ok, r)
+		t.Fatalf("ReadNow with CountOnly: got ok = %v and %v, want true and count %d", ok, r, 2*smallRange)
 	}
 	for name, p := range map[string]*pb.RangeRequest{
 		"all":          {Key: []byte("k"), RangeEnd: []byte("l")},
@@ -307,7 +308,7 @@ func TestReadsNow(t *testing.T) {
 		"old revision": {Key: []byte("k"), RangeEnd: []byte("l"), Limit: 5, Revision: 9},
 	} {
 		if _, ok := read(p); ok {
-			t.Errorf("%s: read on the caller's goroutine", name)
+			t.Errorf("%s: ReadNow served the read on the caller's goroutine, want it declined", name)
 		}
 	}
 	get := func(n int) *pb.TxnRequest {
@@ -329,11 +330,11 @@ func TestReadsNow(t *testing.T) {
 	other := newFixture(t, false, nil)
 	one := &pb.RangeRequest{Key: []byte("k")}
 	if _, _, ok, _ := other.ReadNow(rangeRequest(t, one), nil, nil); ok {
-		t.Fatal("a linearizable read without a leader")
+		t.Fatal("ReadNow served a linearizable read without a leader")
 	}
 	one.Serializable = true
 	if _, _, ok, err := other.ReadNow(rangeRequest(t, one), nil, nil); !ok || err != nil {
-		t.Fatal("a serializable read waits")
+		t.Fatalf("serializable ReadNow = %v, %v; want true, nil", ok, err)
 	}
 	if !other.Space.HasSpace(1) {
 		t.Fatal("HasSpace = false without a quota")
@@ -353,7 +354,7 @@ func TestAsyncReadsShareARound(t *testing.T) {
 	}))
 	for _, nd := range c.all() {
 		if _, _, ok, _ := nd.ReadNow(rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), nil, nil); ok {
-			t.Fatal("a member of three reads without asking")
+			t.Fatal("ReadNow served a linearizable read in a cluster of three without asking a quorum")
 		}
 		var all []*told
 		for range 20 {
@@ -387,13 +388,13 @@ func TestRenewNow(t *testing.T) {
 	}
 	f.Leases.Applied(&state.Result{Checkpoints: []lease.Info{{ID: base.LeaseID(res.ID), Remaining: 33}}})
 	if _, ok, _ := f.Leases.RenewNow(nil, base.LeaseID(res.ID)); ok {
-		t.Fatal("the next leader would end it early")
+		t.Fatal("RenewNow succeeded, want it declined because the next leader would expire the lease early")
 	}
 	if _, ok, err := f.Leases.RenewNow(nil, 12345); !ok || !errors.Is(err, errs.ErrLeaseNotFound) {
 		t.Fatalf("RenewNow of an unknown lease = %v, %v; want true, ErrLeaseNotFound", ok, err)
 	}
 	if _, ok, _ := newFixture(t, false, nil).Leases.RenewNow(nil, 1); ok {
-		t.Fatal("renewed without leading")
+		t.Fatal("RenewNow succeeded on a member that is not the leader")
 	}
 }
 
@@ -409,7 +410,7 @@ func TestReadAllocations(t *testing.T) {
 		}
 	})
 	if n > 4 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations per ReadNow, want at most 4", n)
 	}
 }
 

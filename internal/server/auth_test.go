@@ -78,7 +78,7 @@ func toldAs(token string) *told {
 func wantErr(t *testing.T, what string, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
-		t.Errorf("%s: %v, want %v", what, err, want)
+		t.Errorf("%s: got error %v, want %v", what, err, want)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestPermissionsOnEveryWay(t *testing.T) {
 		_, _, ok, err := f.ReadNow(r, toldAs(row.token), nil)
 		wantErr(t, "range at once "+what, err, row.want)
 		if !ok {
-			t.Errorf("range %s: left to others", what)
+			t.Errorf("range %s was declined, want it served at once", what)
 		}
 		err = f.RangeStream(ctx, r, func(s RangeSource) error { s.Close(); return nil })
 		wantErr(t, "stream "+what, err, row.want)
@@ -130,7 +130,7 @@ func TestPermissionsOnEveryWay(t *testing.T) {
 		err,
 		errs.ErrUserEmpty,
 	) {
-		t.Errorf("put without a user: %v", err)
+		t.Errorf("Put without a user: got error %v, want %v", err, errs.ErrUserEmpty)
 	}
 	must(t, f.Read(context.Background(), true)) // as the health page does
 }
@@ -225,27 +225,27 @@ func TestWhoMayWhat(t *testing.T) {
 		wantErr(t, row.what+" without a user", row.call(context.Background()), row.noUser)
 		wantErr(t, row.what+" by ann", row.call(ann), row.ann)
 		if err := row.call(root); errors.Is(err, errs.ErrPermissionDenied) || errors.Is(err, errs.ErrUserEmpty) {
-			t.Errorf("%s by root: %v", row.what, err)
+			t.Errorf("%s by root: got error %v, want it permitted", row.what, err)
 		}
 	}
 	if got := f.WatchRejection(
 		ann,
 		base.KeyRange{Key: []byte("bob/")},
 	); got != "rpc error: code = PermissionDenied desc = etcdserver: permission denied" {
-		t.Errorf("ann watches bob: %q", got)
+		t.Errorf("ann's watch of bob's keys: got rejection %q, want permission denied", got)
 	}
 	if got := f.WatchRejection(
 		context.Background(),
 		base.KeyRange{},
 	); got != "rpc error: code = InvalidArgument desc = etcdserver: user name is empty" {
-		t.Errorf("watch without a user: %q", got)
+		t.Errorf("watch without a user: got rejection %q, want \"user name is empty\"", got)
 	}
 	if got, ok := f.WatchRejectionNow(
 		caller.FromContext(ann),
 		base.KeyRange{Key: []byte("ann/"), End: []byte("ann0")},
 	); got != "" ||
 		!ok {
-		t.Errorf("ann watches herself: %q, %v", got, ok)
+		t.Errorf("WatchRejectionNow for ann's own keys = %q, %v; want \"\", true", got, ok)
 	}
 }
 
@@ -370,7 +370,7 @@ func TestTokensOfMembers(t *testing.T) {
 	l.Users.Recovered, l.Users.RecoveredTerm = l.Applied()+1, l.rep.State().Term
 	result(c, "another login", later(func() error { token = login(t, l.Server, "ann", "a"); return nil }))
 	if _, ok := tokens.Identify(token, 1); ok {
-		t.Error("a login of before the start gave a token")
+		t.Error("a login from before startup produced a valid token")
 	}
 }
 
@@ -380,7 +380,7 @@ func TestRightsChangeWhileReading(t *testing.T) {
 	s := auth.NewStore()
 	r := &read{req: wire.RangeRequest{Key: []byte("k")}}
 	if err := r.checkCaller(); !errors.Is(err, errs.ErrAuthOldRevision) {
-		t.Errorf("sent before authentication was enabled: %v", err)
+		t.Errorf("read sent before authentication was enabled: got error %v, want %v", err, errs.ErrAuthOldRevision)
 	}
 	must(t, s.AddUser("root", "", nil))
 	must(t, s.GrantRole("root", "root"))
@@ -464,12 +464,12 @@ func TestRefusedCallersCostNothing(t *testing.T) {
 		wantErr(t, row.who+" begins a put", err, row.want)
 	}
 	if n := f.rep.Committed() - before; n != 0 {
-		t.Errorf("%d entries were written", n)
+		t.Errorf("rejected callers wrote %d log entries, want 0", n)
 	}
 	if _, err := caller.Whole(
 		f.Put(withMeta("token", ann), putRequest(t, &pb.PutRequest{Key: []byte("ann/1")})),
 	); err != nil {
-		t.Errorf("ann may do this: %v", err)
+		t.Errorf("ann's Put of her own key: got error %v, want nil", err)
 	}
 }
 
@@ -491,11 +491,11 @@ func TestOpenPeerPortIsWarnedOf(t *testing.T) {
 			return n
 		}
 		if n := warnings(); n != 0 {
-			t.Errorf("%d warnings while it is off", n)
+			t.Errorf("got %d warnings with authentication disabled, want 0", n)
 		}
 		enableAuth(t, f.Server)
 		if n := warnings(); n != len(urls) {
-			t.Errorf("%v: %d warnings", urls, n)
+			t.Errorf("peer URLs %v: got %d warnings, want %d", urls, n, len(urls))
 		}
 	}
 }
@@ -541,7 +541,7 @@ func TestStrangersWriteLittle(t *testing.T) {
 		}
 		wantErr(t, fmt.Sprint("row ", i), err, row.want)
 		if n := f.largest.now.Load(); n > 1024 {
-			t.Errorf("row %d: %d bytes were proposed", i, n)
+			t.Errorf("row %d: the largest proposal has %d bytes, want at most 1024", i, n)
 		}
 	}
 }

@@ -254,14 +254,14 @@ func TestRevocationOfThePast(t *testing.T) {
 	c.until("the lease to be over", func() bool { return closed(decided) })
 	l := c.replace(old)
 	if ttl, err := c.renew(l, 7); err != nil || ttl != 5 {
-		t.Fatalf("renewed at the next leader: %d, %v", ttl, err)
+		t.Fatalf("renewal at the next leader = %d, %v; want 5, nil", ttl, err)
 	}
 	release()
 	for range 20 { // two seconds in total
 		c.advance(100 * time.Millisecond)
 		must(t, c.run("a read", func() error { return old.Linearize(context.Background()) }))
 		if _, ok := l.cfg.Machine.Leases.Lookup(7); !ok {
-			t.Fatal("the lease was ended by a leader of the past")
+			t.Fatal("a deposed leader revoked the lease")
 		}
 	}
 }
@@ -293,11 +293,11 @@ func TestRemainingTimeOfThePast(t *testing.T) {
 	_, err := old.ProposeAsLeader(context.Background(), term, wire.KindLeaseCheckpoint,
 		&pb.LeaseCheckpointRequest{Checkpoints: []*pb.LeaseCheckpoint{{ID: 7, Remaining_TTL: 1}}})
 	if err == nil {
-		t.Error("a leader of the past got an entry into the log")
+		t.Error("ProposeAsLeader on a deposed leader succeeded, want an error")
 	}
 	must(t, c.run("a read", func() error { return l.Linearize(context.Background()) }))
 	if in, ok := l.cfg.Machine.Leases.Lookup(7); !ok || in.Remaining != 0 {
-		t.Fatalf("%+v, %v", in, ok)
+		t.Fatalf("Lookup(7) = %+v, %v; want a lease without a checkpointed remaining time", in, ok)
 	}
 }
 
@@ -340,10 +340,10 @@ func TestAppliedIsVisible(t *testing.T) {
 	for !wrote.Load() {
 		applied := int64(f.Applied())
 		if seen := revision(); seen < applied+behind {
-			t.Fatalf("applied is %d, the view ends at revision %d instead of %d", applied, seen, applied+behind)
+			t.Fatalf("at applied index %d the view's revision = %d, want at least %d", applied, seen, applied+behind)
 		}
 	}
 	if err := await(t, done, "the writes"); err != nil && !errors.Is(err, errs.ErrStopped) {
-		t.Fatal(err)
+		t.Fatalf("writes: got error %v, want nil or ErrStopped", err)
 	}
 }

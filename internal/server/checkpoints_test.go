@@ -46,7 +46,7 @@ func (f *fixture) until(step time.Duration, what string, so func() bool) {
 	for !so() {
 		select {
 		case <-limit:
-			f.t.Fatalf("timeout: waited for %s", what)
+			f.t.Fatalf("timed out waiting for %s", what)
 		default:
 			f.clock.Advance(step)
 			runtime.Gosched()
@@ -75,7 +75,7 @@ func TestPauseIsUsed(t *testing.T) {
 		f.clock.Advance(time.Second)
 	}
 	if f.newest() != before {
-		t.Fatal("a checkpoint of nothing new")
+		t.Fatal("a checkpoint was taken although nothing had changed")
 	}
 	// A compaction needs a new checkpoint, although little was written.
 	var r wire.CompactionRequest
@@ -109,6 +109,6 @@ func TestCommitIsStoredInAPause(t *testing.T) {
 	}
 	must(t, f.rep.OnLog(func() error { return nil }))
 	if after := stored().Records; after != before {
-		t.Errorf("%d records more without a write", after-before)
+		t.Errorf("the log grew by %d records without a write, want 0", after-before)
 	}
 }

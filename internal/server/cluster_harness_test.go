@@ -123,7 +123,7 @@ func (c *testCluster) until(what string, f func() bool) {
 	for !f() {
 		select {
 		case <-late:
-			c.t.Fatalf("timeout: waited for %s", what)
+			c.t.Fatalf("timed out waiting for %s", what)
 		default:
 		}
 		c.advance(10 * time.Millisecond)

@@ -36,7 +36,7 @@ func TestColdReads(t *testing.T) {
 		var cache pageCache
 		for range 2 * checksAfterCold {
 			if c.isCold(&cache, []byte("warm")) {
-				t.Fatal("a cached value is cold")
+				t.Fatal("isCold of a cached value = true, want false")
 			}
 			c.took(slowGet)
 		}
@@ -49,7 +49,7 @@ func TestColdReads(t *testing.T) {
 	expect("a slow get", checksAfterSlow)
 	c.took(2 * slowGet)
 	if !c.isCold(&pageCache{}, []byte("cold")) {
-		t.Error("a value on the disk is not cold")
+		t.Error("isCold of a value that is only on disk = false, want true")
 	}
 	c.took(2 * slowGet)
 	expect("a cold get", checksAfterCold)

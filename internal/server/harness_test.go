@@ -212,7 +212,7 @@ func await[T any](t testing.TB, c <-chan T, what string) (v T) {
 	select {
 	case v = <-c:
 	case <-time.After(patience):
-		t.Fatalf("timeout: waited for %s", what)
+		t.Fatalf("timed out waiting for %s", what)
 	}
 	return v
 }
@@ -257,7 +257,7 @@ func advanceUntil[T any](f *fixture, step time.Duration, c <-chan T, what string
 		case v = <-c:
 			return v
 		case <-limit:
-			f.t.Fatalf("timeout: waited for %s", what)
+			f.t.Fatalf("timed out waiting for %s", what)
 		default:
 			f.clock.Advance(step)
 			runtime.Gosched()

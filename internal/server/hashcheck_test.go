@@ -96,7 +96,7 @@ func TestPeriodicCheckFindsOtherData(t *testing.T) {
 	c.differ()
 	must(t, result(c, "a check", later(func() error { return l.HashCheck.Compare(t.Context()) })))
 	if a := l.alarms(); a != "" {
-		t.Fatalf("alarms %q without a reason", a)
+		t.Fatalf("alarms = %q, want none while the data is equal", a)
 	}
 	wrong := c.others(l)[0].id
 	c.differ(wrong)
@@ -141,7 +141,7 @@ func (c *testCluster) mustReject(nd *node) {
 	}
 	for name, f := range stopped {
 		if err := result(c, name, later(f)); !errors.Is(err, errs.ErrCorrupt) {
-			c.t.Errorf("%s with a CORRUPT alarm: %v", name, err)
+			c.t.Errorf("%s with a CORRUPT alarm: got error %v, want %v", name, err, errs.ErrCorrupt)
 		}
 	}
 	allowed := map[string]func() error{
@@ -161,7 +161,7 @@ func (c *testCluster) mustReject(nd *node) {
 	}
 	for name, f := range allowed {
 		if err := result(c, name, later(f)); err != nil {
-			c.t.Errorf("%s with a CORRUPT alarm: %v", name, err)
+			c.t.Errorf("%s with a CORRUPT alarm: got error %v, want nil", name, err)
 		}
 	}
 }
@@ -188,7 +188,7 @@ func TestCompactHashCheck(t *testing.T) {
 			}
 			must(t, result(c, "a check", later(check)))
 			if a := l.alarms(); a != "" {
-				t.Fatalf("alarms %q without a reason", a)
+				t.Fatalf("alarms = %q, want none while the data is equal", a)
 			}
 			var wrong []base.MemberID
 			for _, nd := range c.others(l)[:others] {
@@ -227,7 +227,7 @@ func TestCompactHashCheckGoesBack(t *testing.T) {
 	away := c.others(l)[0]
 	c.cutOff(away.id, true)
 	if got := check(0); got != 0 {
-		t.Fatalf("settled %d with a member away", got)
+		t.Fatalf("settled revision with a member cut off = %d, want 0", got)
 	}
 	c.cutOff(away.id, false)
 	if got := check(0); got != 2 {
@@ -236,7 +236,7 @@ func TestCompactHashCheckGoesBack(t *testing.T) {
 	asked := func() (n int) { c.set(func() { n = c.calls["hash"] }); return n }
 	before := asked()
 	if got := check(2); got != 2 || asked() != before {
-		t.Fatalf("settled %d and asked %d times more", got, asked()-before)
+		t.Fatalf("got settled revision %d after %d more requests, want 2 and no more requests", got, asked()-before)
 	}
 }
 
@@ -260,7 +260,7 @@ func TestInitialCheck(t *testing.T) {
 	c.differ(late.id)
 	err := check()
 	if want := late.id.String() + " found data inconsistency with peers"; err == nil || err.Error() != want {
-		t.Fatalf("%v, want %q", err, want)
+		t.Fatalf("check: got error %v, want %q", err, want)
 	}
 	// The value that differed is overwritten. The live data is equal.
 	c.put(l, "k", "new")

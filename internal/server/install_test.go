@@ -144,7 +144,7 @@ func (w *watcher) check(t *testing.T, start, end int64) {
 		}
 	}
 	if n := int64(len(w.revs)); start+n-1 != end && !w.compacted {
-		t.Fatalf("the last event is of revision %d of %d", start+n-1, end)
+		t.Fatalf("revision of the last event = %d, want %d", start+n-1, end)
 	}
 }
 
@@ -211,11 +211,11 @@ func TestInstall(t *testing.T) {
 	old := g.behind.Log()
 	g.catchUp2(&stop, &wg)
 	if g.behind.Log() == old || g.sent == 0 {
-		t.Fatalf("no state was installed (%d sent)", g.sent)
+		t.Fatalf("no snapshot was installed (%d sent)", g.sent)
 	}
 	g.sameAsLeader()
 	if keys, ok := g.behind.cfg.Machine.Leases.Keys(7); !ok || fmt.Sprint(keys) != "[leased]" {
-		t.Errorf("the lease has %q", keys)
+		t.Errorf("keys of lease 7 = %q, want [leased]", keys)
 	}
 	end := g.l.revision()
 	g.until("the watchers", func() bool { return live.last() == end && history.last() == end })
@@ -228,7 +228,8 @@ func TestInstall(t *testing.T) {
 		mvcc.RangeOptions{KeyRange: base.KeyRange{Key: []byte("before"), End: []byte("c")}},
 	)
 	if err != nil || len(res.KVs) != 3 || held.Revision() != g.cutAt {
-		t.Errorf("%d keys at %d, %v", len(res.KVs), held.Revision(), err)
+		t.Errorf("the held view returned %d keys at revision %d, %v; want 3 keys at %d",
+			len(res.KVs), held.Revision(), err, g.cutAt)
 	}
 	if _, err := g.behind.disk.Stat("m/revlog"); err != nil {
 		t.Errorf("the old log is gone, but it is being read: %v", err)
@@ -307,7 +308,7 @@ func TestInstallEndsWaits(t *testing.T) {
 	token, err := tokens.Token(login)
 	must(t, err)
 	if _, ok := tokens.Identify(token, 1); !ok {
-		t.Fatal("no token was made")
+		t.Fatal("Identify rejected the new token, want it valid")
 	}
 	g.cutOff(g.behind.id, true)
 	g.forget()
@@ -317,7 +318,7 @@ func TestInstallEndsWaits(t *testing.T) {
 	g.until("a state to be installed", func() bool { return g.behind.Applied() >= index })
 	must(t, g.behind.OnApply(t.Context(), func() {})) // until it is installed completely
 	if g.behind.Log() == old || !closed(waits.Done()) {
-		t.Error("no state was installed, or the read waits for another entry")
+		t.Error("no snapshot was installed, or the read is still waiting for another entry")
 	}
 	if _, ok := tokens.Identify(token, 1); ok {
 		t.Error("a token is still valid")
@@ -345,7 +346,7 @@ func TestInstallPermissionsFirst(t *testing.T) {
 	)
 	g.cutOff(g.behind.id, false)
 	if rev := result(g.testCluster, "the permissions", visible); rev == g.l.revision() {
-		t.Errorf("revision %d was visible before", rev)
+		t.Errorf("revision %d was visible before the permissions were installed", rev)
 	}
 }
 
@@ -358,13 +359,13 @@ func TestJoinBySnapshot(t *testing.T) {
 	g.behind = c.join(true)
 	c.until("it to be ready", func() bool { return closed(g.behind.Ready()) })
 	if g.sent == 0 {
-		t.Fatal("no state was sent")
+		t.Fatal("no snapshot was sent to the new member")
 	}
 	g.sameAsLeader()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if fmt.Sprint(g.behind.known) != "map[1:[http://node-1:1]]" {
-		t.Errorf("its peers are %v", g.behind.known)
+		t.Errorf("the new member's peers = %v, want only member 1 at http://node-1:1", g.behind.known)
 	}
 }
 
@@ -405,7 +406,7 @@ func TestInstallRefused(t *testing.T) {
 	var err error
 	must(t, f.OnApply(t.Context(), func() { err = f.Install(snapshotAt(1000, 9)) }))
 	if err == nil || !strings.Contains(err.Error(), "never received") {
-		t.Fatal(err)
+		t.Fatalf("Install of an unknown snapshot: got error %v, want \"never received\"", err)
 	}
 	f.SnapshotIgnored(snapshotAt(1000, 9)) // no effect
 	indexes, lerr := checkpoint.List(f.disk, "m/snap")

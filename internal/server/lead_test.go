@@ -73,7 +73,7 @@ func TestLeasesAnywhere(t *testing.T) {
 		t.Errorf("%d and %d questions, want one of each follower for each lease", renewals, ttls)
 	}
 	if _, err := c.others(l)[0].Local().RenewLeaseHere(t.Context(), 7); !errors.Is(err, errs.ErrNotPrimaryLessor) {
-		t.Error(err)
+		t.Errorf("RenewLeaseHere on a follower: got error %v, want %v", err, errs.ErrNotPrimaryLessor)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestForwardAcrossElection(t *testing.T) {
 		t.Fatalf("renew = %d, %v; want 60", ttl, err)
 	}
 	if c.leader() == old {
-		t.Fatal("no new leader")
+		t.Fatal("the old leader still leads, want a new one")
 	}
 	c.cutOff(c.leader().id, true)
 	// There is no quorum now. Soon the old leader's confirmation is too old.
@@ -98,13 +98,13 @@ func TestForwardAcrossElection(t *testing.T) {
 	}
 	_, err := c.renew(f, 7)
 	if !errors.Is(err, errs.ErrNoLeader) && !errors.Is(err, errs.ErrNotPrimaryLessor) && !errors.Is(err, errs.ErrTimeout) {
-		t.Fatal(err)
+		t.Fatalf("renewal without a quorum: got error %v, want ErrNoLeader, ErrNotPrimaryLessor or ErrTimeout", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	got := later(func() error { _, err := f.Leases.LeaseRenew(ctx, 7); return err })
 	cancel()
 	if err := result(c, "the client's end", got); !errors.Is(err, errs.ErrCanceled) {
-		t.Fatal(err)
+		t.Fatalf("canceled LeaseRenew: got error %v, want %v", err, errs.ErrCanceled)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestDeposedLeaderEndsNoLease(t *testing.T) {
 	c.pause(old.id)
 	l := c.leader()
 	if l == old {
-		t.Fatal("no new leader")
+		t.Fatal("the old leader still leads, want a new one")
 	}
 	for range 12 {
 		if ttl, err := c.renew(l, 7); err != nil || ttl != 10 {
@@ -133,13 +133,13 @@ func TestDeposedLeaderEndsNoLease(t *testing.T) {
 		}
 	}
 	if old.leader.Term() == 0 {
-		t.Fatal("it knows already")
+		t.Fatal("the old leader already knows that it was deposed, want it unaware")
 	}
 	deliver := c.resume(old, 15*time.Second) // the lease has expired by its clock, and it still believes to be the leader
 	renewed := later(func() error { _, err := old.Leases.LeaseRenew(context.Background(), 7); return err })
 	old.settle()
 	if closed(renewed) {
-		t.Fatalf("renewed without asking: %v", <-renewed)
+		t.Fatalf("the deposed leader's renewal returned %v, want it to wait for a quorum", <-renewed)
 	}
 	deliver()
 	must(t, result(c, "the renewal at the new leader", renewed))
@@ -212,7 +212,7 @@ func TestPausedLeaderAsksAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !l.reads.Confirmed(l.leader.Term(), l.clock.Now().Add(-l.cfg.ElectionTimeout)) {
-		t.Fatal("no proof of a renewal just made")
+		t.Fatal("Confirmed = false right after a renewal, want true")
 	}
 	must(t, l.leader.Confirm(t.Context())) // returns immediately, thanks to the last round
 	c.pause(l.id)
@@ -220,7 +220,7 @@ func TestPausedLeaderAsksAgain(t *testing.T) {
 	asked := later(func() error { return l.leader.Confirm(context.Background()) })
 	l.settle()
 	if closed(asked) {
-		t.Fatal("a proof from before the pause was good enough")
+		t.Fatal("the request completed with a leadership confirmation from before the pause, want it to wait")
 	}
 	deliver()
 	must(t, result(c, "the confirmation", asked))
@@ -239,7 +239,7 @@ func TestMoveLeader(t *testing.T) {
 		})
 	}
 	if err := move(f, uint64(f.id)); !errors.Is(err, errs.ErrNotLeader) {
-		t.Error(err)
+		t.Errorf("MoveLeader on a follower: got error %v, want %v", err, errs.ErrNotLeader)
 	}
 	for _, id := range []uint64{0, 99, uint64(learner.id)} {
 		if err := move(l, id); !errors.Is(err, errs.ErrBadLeaderTransferee) {
@@ -249,7 +249,7 @@ func TestMoveLeader(t *testing.T) {
 	must(t, move(l, uint64(l.id))) // it is the leader already
 	must(t, move(l, uint64(f.id)))
 	if c.leader() != f {
-		t.Fatal("another member leads")
+		t.Fatal("the target of MoveLeader is not the leader")
 	}
 	c.cutOff(l.id, true)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -262,7 +262,7 @@ func TestMoveLeader(t *testing.T) {
 	}
 	cancel()
 	if err := result(c, "the client's end", got); !errors.Is(err, errs.ErrTransferTooLong) {
-		t.Fatal(err)
+		t.Fatalf("canceled MoveLeader: got error %v, want %v", err, errs.ErrTransferTooLong)
 	}
 }
 
@@ -284,13 +284,13 @@ func TestStopHandsOver(t *testing.T) {
 	}
 	term := l.leader.Term()
 	if term == 0 {
-		t.Fatal("it lost the leadership by itself")
+		t.Fatal("the leader lost its leadership before the test took it away")
 	}
 	done := make(chan struct{})
 	go func() { l.stop(); close(done) }()
 	c.until("the stop", func() bool { return closed(done) })
 	if st := heir.rep.State(); !st.IsLeader || st.Term != term+1 {
-		t.Fatalf("%+v, want a leader of term %d", st, term+1)
+		t.Fatalf("the successor's state = %+v, want the leader of term %d", st, term+1)
 	}
 	if r, err := c.ttl(heir, 7); err != nil || r.TTL < 60 {
 		t.Errorf("time to live under the new leader = %v, %v; want at least 60 s", r, err)
@@ -339,12 +339,13 @@ func TestTimeoutReasons(t *testing.T) {
 		{"follower, connected later", f, now.Add(-time.Millisecond), errs.ErrTimeoutDueToConnectionLost},
 	} {
 		if err := tc.nd.leader.TimeoutError(tc.start); !errors.Is(err, tc.want) {
-			t.Errorf("%s: %v, want %v", tc.name, err, tc.want)
+			t.Errorf("%s: TimeoutError = %v, want %v", tc.name, err, tc.want)
 		}
 	}
 	c.cutOff(l.id, true)
 	if err := f.leader.TimeoutError(now); !errors.Is(err, errs.ErrTimeoutDueToConnectionLost) {
-		t.Error(err)
+		t.Errorf("TimeoutError with the leader cut off: got error %v, want %v",
+			err, errs.ErrTimeoutDueToConnectionLost)
 	}
 }
 
@@ -357,7 +358,7 @@ func TestFirstOfTermOnce(t *testing.T) {
 	must(t, f.OnApply(t.Context(), func() { f.firstOfTerm(f.leader.Term()) }))
 	r, err := f.Leases.LeaseTimeToLive(t.Context(), &wire.LeaseTimeToLiveRequest{ID: 7})
 	if err != nil || r.TTL > 80 {
-		t.Fatalf("%v, %v: the clock began anew", r, err)
+		t.Fatalf("LeaseTimeToLive = %v, %v; want at most 80s, because the countdown must not restart", r, err)
 	}
 }
 
@@ -373,7 +374,7 @@ func TestFirstLeaderIsCounted(t *testing.T) {
 	e := &elections{}
 	newFixture(t, true, func(c *Config) { c.Metrics = e })
 	if n := e.seen.Load(); n != 1 {
-		t.Errorf("%d leaders seen", n)
+		t.Errorf("%d leader changes were counted, want 1", n)
 	}
 }
 
@@ -408,7 +409,7 @@ func TestStopBetweenQuestions(t *testing.T) {
 			return false, nil
 		})
 		if !errors.Is(err, errs.ErrStopped) {
-			t.Fatal(err)
+			t.Fatalf("Ask during shutdown: got error %v, want %v", err, errs.ErrStopped)
 		}
 	}
 }

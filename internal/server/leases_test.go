@@ -43,7 +43,7 @@ func TestAsyncLeases(t *testing.T) {
 		t.Fatalf("grants = %v and %v, want a generated ID with TTL 30 and ID 7 with TTL 60", chosen, given)
 	}
 	if _, err := grant(wire.LeaseGrantRequest{TTL: 60, ID: 7}); !errors.Is(err, errs.ErrLeaseExist) {
-		t.Fatal(err)
+		t.Fatalf("second grant of lease 7: got error %v, want %v", err, errs.ErrLeaseExist)
 	}
 	must(t, f.put(&pb.PutRequest{Key: []byte("k"), Lease: 7}))
 	gone, err := revoke(wire.LeaseRevokeRequest{ID: 7})
@@ -52,11 +52,11 @@ func TestAsyncLeases(t *testing.T) {
 		t.Fatalf("revision = %d, want the delete's revision, 3", gone.Header.GetRevision())
 	}
 	if _, err := revoke(wire.LeaseRevokeRequest{ID: 7}); !errors.Is(err, errs.ErrLeaseNotFound) {
-		t.Fatal(err)
+		t.Fatalf("second revocation of lease 7: got error %v, want %v", err, errs.ErrLeaseNotFound)
 	}
 	left, err := f.Leases.LeaseLeases(t.Context())
 	must(t, err)
 	if len(left.Leases) != 1 || left.Leases[0].ID != chosen.ID {
-		t.Fatalf("left are %v", left.Leases)
+		t.Fatalf("remaining leases = %v, want only lease %d", left.Leases, chosen.ID)
 	}
 }

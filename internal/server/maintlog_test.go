@@ -22,7 +22,7 @@ func TestLinesHaveEtcdsFields(t *testing.T) {
 	must(t, err)
 	published := one(t, lines, "published local member to cluster through raft")
 	if got := published["local-member-attributes"]; got != "{Name:m1 ClientURLs:[http://a:1 http://b:2]}" {
-		t.Errorf("published as %v", got)
+		t.Errorf("local-member-attributes = %v, want name m1 and both client URLs", got)
 	}
 	sizes := []string{"current-db-size-bytes", "current-db-size", "current-db-size-in-use-bytes", "current-db-size-in-use"}
 	one(t, lines, "starting defragment")
@@ -37,11 +37,11 @@ func TestLinesHaveEtcdsFields(t *testing.T) {
 		fields := one(t, lines, msg)
 		for _, name := range slices.Concat(sizes, more) {
 			if _, ok := fields[name]; !ok {
-				t.Errorf("%q has no %s: %v", msg, name, fields)
+				t.Errorf("log line %q has no field %q: %v", msg, name, fields)
 			}
 		}
 	}
 	if n := one(t, lines, "finished scheduled compaction")["number-of-keys-compacted"]; n != int64(2) {
-		t.Errorf("%v keys compacted", n)
+		t.Errorf("number-of-keys-compacted = %v, want 2", n)
 	}
 }

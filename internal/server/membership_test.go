@@ -56,23 +56,23 @@ func TestMembershipOfThree(t *testing.T) {
 		slices.Repeat([]string{"http://h:1"}, 1025),
 	} {
 		if _, err := c.addMember(f, urls, false); !errors.Is(err, errs.ErrMemberBadURLs) {
-			t.Errorf("URLs %q: %v", urls, err)
+			t.Errorf("MemberAdd(%q): got error %v, want %v", urls, err, errs.ErrMemberBadURLs)
 		}
 	}
 	if _, err := c.addMember(f, []string{" " + nodeURL(l.id) + " "}, false); !errors.Is(err, errs.ErrPeerURLExist) {
-		t.Error(err)
+		t.Errorf("MemberAdd with the leader's URL: got error %v, want %v", err, errs.ErrPeerURLExist)
 	}
 	r, err := c.addMember(f, []string{"http://new:2", "http://new:1"}, true)
 	must(t, err)
 	if got := r.Member; got.ID == 0 || !got.IsLearner || got.Name != "" ||
 		fmt.Sprint(got.PeerURLs) != "[http://new:1 http://new:2]" {
-		t.Fatalf("unexpected new member: %v", got)
+		t.Fatalf("new member = %v, want an unnamed learner with an ID and both peer URLs", got)
 	}
 	if r.Header.Revision != 0 || r.Header.MemberId != uint64(f.id) || r.Header.RaftTerm == 0 || len(r.Members) != 4 {
 		t.Fatalf("got %v, want four members and the follower's header without a revision", r)
 	}
 	if _, err := c.addMember(l, []string{"http://more:1"}, true); !errors.Is(err, errs.ErrTooManyLearners) {
-		t.Error(err)
+		t.Errorf("MemberAdd of a second learner: got error %v, want %v", err, errs.ErrTooManyLearners)
 	}
 	learner := r.Member.ID
 	update := func(id uint64, urls ...string) error {
@@ -82,14 +82,14 @@ func TestMembershipOfThree(t *testing.T) {
 		})
 	}
 	if err := update(99, "http://x:1"); !errors.Is(err, errs.ErrMemberNotFound) {
-		t.Error(err)
+		t.Errorf("MemberUpdate of an unknown member: got error %v, want %v", err, errs.ErrMemberNotFound)
 	}
 	if err := update(learner, nodeURL(f.id)); !errors.Is(err, errs.ErrPeerURLExist) {
-		t.Error(err)
+		t.Errorf("MemberUpdate to another member's URL: got error %v, want %v", err, errs.ErrPeerURLExist)
 	}
 	for _, urls := range [][]string{nil, {"any text"}, {"http://ok:1", ""}} {
 		if err := update(learner, urls...); !errors.Is(err, errs.ErrMemberBadURLs) {
-			t.Errorf("URLs %q: %v", urls, err)
+			t.Errorf("MemberUpdate(%q): got error %v, want %v", urls, err, errs.ErrMemberBadURLs)
 		}
 	}
 	must(t, update(learner, "http://same:1", "http://same:1"))
@@ -108,10 +108,10 @@ func TestMembershipOfThree(t *testing.T) {
 	}
 	must(t, remove(learner))
 	if err := remove(learner); !errors.Is(err, errs.ErrMemberNotFound) {
-		t.Error(err)
+		t.Errorf("second MemberRemove: got error %v, want %v", err, errs.ErrMemberNotFound)
 	}
 	if err := update(learner, "http://x:1"); !errors.Is(err, errs.ErrMemberNotFound) {
-		t.Error(err)
+		t.Errorf("MemberUpdate of a removed member: got error %v, want %v", err, errs.ErrMemberNotFound)
 	}
 	for _, nd := range c.nodes {
 		c.until("the removal", func() bool {
@@ -177,13 +177,13 @@ func TestPromote(t *testing.T) {
 	}
 	for _, nd := range []*node{l, f} {
 		if err := promote(nd, 99); !errors.Is(err, errs.ErrMemberNotFound) {
-			t.Errorf("unknown: %v", err)
+			t.Errorf("MemberPromote of an unknown member: got error %v, want %v", err, errs.ErrMemberNotFound)
 		}
 		if err := promote(nd, f.id); !errors.Is(err, errs.ErrMemberNotLearner) {
-			t.Errorf("a voter: %v", err)
+			t.Errorf("MemberPromote of a voter: got error %v, want %v", err, errs.ErrMemberNotLearner)
 		}
 		if err := promote(nd, 4); !errors.Is(err, errs.ErrLearnerNotReady) {
-			t.Errorf("one that lags: %v", err)
+			t.Errorf("MemberPromote of a lagging learner: got error %v, want %v", err, errs.ErrLearnerNotReady)
 		}
 	}
 	c.cutOff(4, false)
@@ -206,7 +206,7 @@ func TestPromote(t *testing.T) {
 	must(t, promote(f, 4))
 	c.until("its vote", func() bool { return !learner.IsLearner() })
 	if n := func() int { c.mu.Lock(); defer c.mu.Unlock(); return c.calls["promote secret"] }(); n < 4 {
-		t.Errorf("%d questions carried the token", n)
+		t.Errorf("%d forwarded promotions carried the token, want at least 4", n)
 	}
 	c.until("all to know", func() bool { return describe(f.Local().Members()) == "1:m1 2:m2 3:m3 4:m4" })
 }
@@ -219,7 +219,8 @@ func TestPromoteStrict(t *testing.T) {
 	}
 	_, err := c.nodes[0].Cluster.MemberPromote(t.Context(), &pb.MemberPromoteRequest{ID: 1})
 	if !errors.Is(err, errs.ErrMemberNotEnoughStarted) {
-		t.Fatal(err)
+		t.Fatalf("MemberPromote with too few started voters: got error %v, want %v",
+			err, errs.ErrMemberNotEnoughStarted)
 	}
 }
 
@@ -260,12 +261,12 @@ func TestConfigureWaits(t *testing.T) {
 	f.clock.Advance(time.Hour)
 	select {
 	case err := <-got:
-		t.Fatalf("it has a timeout: %v", err)
+		t.Fatalf("the membership change returned %v, want it to wait without a timeout", err)
 	default:
 	}
 	cancel()
 	if err := await(t, got, "the client's end"); !errors.Is(err, errs.ErrRawCanceled) {
-		t.Fatal(err)
+		t.Fatalf("canceled membership change: got error %v, want %v", err, errs.ErrRawCanceled)
 	}
 	got = later(func() error {
 		_, err := f.Cluster.MemberRemove(context.Background(), &pb.MemberRemoveRequest{ID: 1})
@@ -273,7 +274,7 @@ func TestConfigureWaits(t *testing.T) {
 	})
 	f.stop()
 	if err := await(t, got, "the server's end"); !errors.Is(err, errs.ErrStopped) {
-		t.Fatal(err)
+		t.Fatalf("MemberRemove during shutdown: got error %v, want %v", err, errs.ErrStopped)
 	}
 }
 
@@ -348,7 +349,7 @@ func TestProposedAgain(t *testing.T) {
 		}
 	}
 	if n := sent.of(2); n != 1 {
-		t.Errorf("the update was proposed %d times", n)
+		t.Errorf("the update was proposed %d times, want once", n)
 	}
 }
 
@@ -365,7 +366,7 @@ func TestRemoved(t *testing.T) {
 	}))
 	c.until("the end", func() bool { return closed(f.Cluster.Removed()) })
 	if closed(g.Cluster.Removed()) || !g.cfg.Machine.Members.IsRemoved(f.id) {
-		t.Fatal("the wrong one")
+		t.Fatal("the remaining member considers itself removed, or has not recorded the other's removal")
 	}
 	c.until("the others to forget it", func() bool {
 		c.mu.Lock()
@@ -418,7 +419,8 @@ func TestLearnerIsReady(t *testing.T) {
 	learner := c.join(true)
 	c.until("the learner to be ready", func() bool { return closed(learner.Ready()) })
 	if !learner.IsLearner() || c.nodes[0].IsLearner() {
-		t.Fatal("wrong")
+		t.Fatalf("IsLearner() = %v on the learner and %v on the voter, want true and false",
+			learner.IsLearner(), c.nodes[0].IsLearner())
 	}
 	fr, err := caller.Whole(learner.Range(t.Context(), &wire.RangeRequest{Key: []byte("k"), Serializable: true}))
 	must(t, err)

@@ -107,7 +107,7 @@ func TestOperationsAreCounted(t *testing.T) {
 			fr.Free()
 		}
 		if got := y.String(); got != step.want {
-			t.Errorf("%s, want %s", got, step.want)
+			t.Errorf("counted operations = %s, want %s", got, step.want)
 		}
 	}
 	must(t, f.put(&pb.PutRequest{Key: []byte("b"), Value: []byte("12345")}))
@@ -117,10 +117,10 @@ func TestOperationsAreCounted(t *testing.T) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	if y.removed != 3 { // key "a" and its tombstone, and the first version of key "b"
-		t.Errorf("%d revisions removed", y.removed)
+		t.Errorf("%d revisions were counted as removed, want 3", y.removed)
 	}
 	if y.applied["Put true"] != 2 || y.applied["Txn true"] != 3 || y.slices == 0 {
-		t.Errorf("applied %v, %d slices", y.applied, y.slices)
+		t.Errorf("got applied counts %v and %d slices, want 2 puts, 3 txns and at least 1 slice", y.applied, y.slices)
 	}
 }
 
@@ -141,7 +141,7 @@ func TestPiecesOfStreamsAreCounted(t *testing.T) {
 		}
 	}
 	if n := y.requests.Load(); n != 0 {
-		t.Errorf("%d requests", n)
+		t.Errorf("%d requests were counted, want 0", n)
 	}
 }
 
@@ -178,7 +178,8 @@ func TestReadsOfProbesAreCounted(t *testing.T) {
 	must(t, f.Read(t.Context(), true))
 	must(t, f.Read(t.Context(), false))
 	if y.requests.Load() != 2 || y.served.Load() != 2 || y.ranges.Load() != before+2 {
-		t.Errorf("%d requests, %d served, %d ranges", y.requests.Load(), y.served.Load(), y.ranges.Load()-before)
+		t.Errorf("counted %d requests, %d served and %d ranges, want 2 of each",
+			y.requests.Load(), y.served.Load(), y.ranges.Load()-before)
 	}
 	if _, err := caller.Whole(
 		f.Range(t.Context(), &wire.RangeRequest{Key: []byte("k"), Revision: 99}),
@@ -186,16 +187,18 @@ func TestReadsOfProbesAreCounted(t *testing.T) {
 		err,
 		errs.ErrFutureRev,
 	) {
-		t.Error(err)
+		t.Errorf("Range at a future revision: got error %v, want %v", err, errs.ErrFutureRev)
 	}
 	if y.requests.Load() != 3 || y.served.Load() != 3 || y.ranges.Load() != before+3 {
-		t.Errorf("%d requests, %d served, %d ranges", y.requests.Load(), y.served.Load(), y.ranges.Load()-before)
+		t.Errorf("counted %d requests, %d served and %d ranges, want 3 of each",
+			y.requests.Load(), y.served.Load(), y.ranges.Load()-before)
 	}
 	g := newFixture(t, false, func(c *Config) { c.Metrics = &y })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if g.Read(ctx, true) == nil || y.requests.Load() != 4 || y.served.Load() != 3 || y.ranges.Load() != before+3 {
-		t.Errorf("%d requests, %d served, %d ranges", y.requests.Load(), y.served.Load(), y.ranges.Load()-before)
+		t.Errorf("after a canceled read: counted %d requests, %d served and %d ranges, want an error and 4, 3 and 3",
+			y.requests.Load(), y.served.Load(), y.ranges.Load()-before)
 	}
 }
 

@@ -22,7 +22,7 @@ func TestPriorityRequests(t *testing.T) {
 	} {
 		cfg := Config{PriorityRequests: c.priority}
 		if got := cfg.admits(c.kind, 77+c.lag, 77); got != c.want {
-			t.Errorf("%+v: admits = %v", c, got)
+			t.Errorf("%+v: admits = %v, want %v", c, got, c.want)
 		}
 	}
 }

@@ -27,20 +27,20 @@ func TestWaiters(t *testing.T) {
 	ws := newWaiters(nil)
 	w := ws.add(7)
 	if !ws.has(7) || ws.has(7+64) {
-		t.Fatal("wrong")
+		t.Fatalf("has(7) = %v and has(7+64) = %v, want true and false", ws.has(7), ws.has(7+64))
 	}
 	if got := ws.take(7); got != w || ws.has(7) || ws.take(7) != nil {
-		t.Fatal("taken twice, or not at all")
+		t.Fatal("take(7) did not return and remove the waiter exactly once")
 	}
 	w.done <- outcome{res: &state.Result{Index: 3}} // must not block
 	if out := <-w.done; out.res.Index != 3 {
-		t.Fatal("lost")
+		t.Fatalf("index of the delivered result = %d, want 3", out.res.Index)
 	}
 	// Raft does not copy the proposal, so its memory may still be read.
 	ws.reuse(w)
 	for id := range uint64(100) {
 		if ws.add(1000+id) == w {
-			t.Fatal("a waiter is used again that the replica may know")
+			t.Fatal("add reused a waiter that the replica may still refer to")
 		}
 	}
 }
@@ -80,7 +80,7 @@ func TestIDs(t *testing.T) {
 	}
 	g.suffix.Store(1<<48 - 1)
 	if id := g.next(); id>>48 != 0xfd7b {
-		t.Fatalf("running over the time bits changed the member: %x", id)
+		t.Fatalf("ID after the time bits overflowed = %x, want member prefix fd7b", id)
 	}
 }
 
@@ -146,7 +146,7 @@ func TestUnreadAnswersOfClients(t *testing.T) {
 	must(t, await(t, waiting, "free capacity"))
 	must(t, await(t, beyondTotal, "memory of the total"))
 	if u.all != 0 || len(u.by) != 0 {
-		t.Errorf("%d bytes and %d clients are left", u.all, len(u.by))
+		t.Errorf("%d bytes and %d clients are still counted, want none", u.all, len(u.by))
 	}
 }
 

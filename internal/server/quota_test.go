@@ -29,12 +29,12 @@ func TestQuotaOfAnotherMember(t *testing.T) {
 	}
 	for range 30 {
 		if err := put(); err != nil && !errors.Is(err, errs.ErrNoSpace) {
-			t.Fatal(err)
+			t.Fatalf("put: got error %v, want nil or ErrNoSpace", err)
 		}
 	}
 	c.awaitAlarms("NOSPACE:" + small.String())
 	if err := put(); !errors.Is(err, errs.ErrNoSpace) {
-		t.Errorf("put: %v", err)
+		t.Errorf("put with a NOSPACE alarm: got error %v, want %v", err, errs.ErrNoSpace)
 	}
 }
 
@@ -56,6 +56,6 @@ func TestQuotaAmidCompaction(t *testing.T) {
 	}
 	f.until(time.Hour, "the end of the compaction", func() bool { return !f.compactor.UnderWay() })
 	if err := put(); !errors.Is(err, errs.ErrNoSpace) {
-		t.Errorf("behind the compaction: %v", err)
+		t.Errorf("put after the compaction: got error %v, want %v", err, errs.ErrNoSpace)
 	}
 }

@@ -59,10 +59,10 @@ func TestQuotaWarnings(t *testing.T) {
 		must(t, f.put(&pb.PutRequest{Key: []byte("k"), Value: value}))
 	}
 	if got := m.quotaTold(); got != "[80 95]" {
-		t.Fatalf("told %s", got)
+		t.Fatalf("reported quota levels = %s, want [80 95]", got)
 	}
 	if f.cfg.Machine.Alarms.Active(alarm.NoSpace) {
-		t.Fatal("an alarm was raised")
+		t.Fatal("the NOSPACE alarm is active, want only warnings below the quota")
 	}
 	must(t, f.compact(f.revision()))
 	// The compaction pauses between its parts.
@@ -71,7 +71,7 @@ func TestQuotaWarnings(t *testing.T) {
 		return err
 	}), "the defragmentation"))
 	if got := m.quotaTold(); !strings.HasSuffix(got, " 0]") {
-		t.Fatalf("told %s after space was reclaimed", got)
+		t.Fatalf("reported quota levels after space was reclaimed = %s, want the last to be 0", got)
 	}
 }
 
@@ -93,6 +93,6 @@ func TestAlarmsShown(t *testing.T) {
 	change(8, pb.AlarmType_CORRUPT, pb.AlarmRequest_ACTIVATE)
 	change(7, pb.AlarmType_CORRUPT, pb.AlarmRequest_DEACTIVATE)
 	if m.shown("CORRUPT:7") || !m.shown("CORRUPT:8") {
-		t.Fatalf("shown: %v", m.alarms)
+		t.Fatalf("shown alarms = %v, want CORRUPT:8 but not CORRUPT:7", m.alarms)
 	}
 }

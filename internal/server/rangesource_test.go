@@ -37,7 +37,7 @@ func (f *fixture) whole(r *wire.RangeRequest, piece int) (resp []byte, pieces bo
 		}
 	}
 	if n, err := src.Read(make([]byte, 1)); n != 0 || err != io.EOF {
-		f.t.Fatalf("%d bytes follow the message, %v", n, err)
+		f.t.Fatalf("Read after the end of the message = %d, %v; want 0, EOF", n, err)
 	}
 	return resp, true
 }
@@ -79,12 +79,12 @@ func TestRangeFrom(t *testing.T) {
 		if pieces {
 			inPieces++
 		} else if len(got) > sourceBytes+keys*8 {
-			t.Errorf("%v: %d bytes were built", p, len(got))
+			t.Errorf("%v: %d bytes were built in memory, want at most %d", p, len(got), sourceBytes+keys*8)
 		}
 		want.Free()
 	}
 	if inPieces == 0 {
-		t.Error("no response was large")
+		t.Error("no response was sent in pieces, want at least one")
 	}
 }
 
@@ -111,13 +111,13 @@ func TestFewLargeValues(t *testing.T) {
 	} {
 		r := rangeRequest(t, p)
 		if msg, large, ok, err := f.ReadNow(r, nil, nil); ok || err != nil || large != nil || len(msg) > 0 {
-			t.Errorf("%s: read at once: %v, %v", name, ok, err)
+			t.Errorf("%s: ReadNow = %v, %v; want false, nil and no response", name, ok, err)
 		}
 		want, err := caller.Whole(f.Range(t.Context(), r))
 		must(t, err)
 		c := sourced{newTold(), make(chan int, 1)}
 		if _, ok, err := f.RangeAsync(r, c); !ok || err != nil {
-			t.Fatalf("%s: not accepted: %v", name, err)
+			t.Fatalf("%s: RangeAsync = %v, %v; want true, nil", name, ok, err)
 		}
 		if got := c.once(t); got.err != nil || !bytes.Equal(got.msg, want.Bytes()) {
 			t.Errorf("%s: the response differs from Range's (error: %v)", name, got.err)
@@ -146,7 +146,8 @@ func TestReadLoopMakesLittle(t *testing.T) {
 		f.readFor(w, nil, nil, &budget, &out)
 		out.flush()
 		if got := c.once(t); got.err != nil || len(got.msg) < smallMessage/2 {
-			t.Errorf("%d, %s: %d bytes, %v", i, row.key, len(got.msg), got.err)
+			t.Errorf("row %d, key %s: got %d bytes, %v; want at least %d bytes",
+				i, row.key, len(got.msg), got.err, smallMessage/2)
 		}
 		if built := len(c.size) == 0; built != row.built {
 			t.Errorf("%d, %s: built in memory = %v, want %v", i, row.key, built, row.built)
@@ -189,7 +190,7 @@ func TestRangeFromKeepsItsView(t *testing.T) {
 		for at < upTo {
 			n, err := io.ReadFull(src, piece[:min(len(piece), len(want)-at)])
 			if err != nil || !bytes.Equal(piece[:n], want[at:at+n]) {
-				t.Fatalf("byte %d: %v", at, err)
+				t.Fatalf("reading at offset %d: got error %v or different bytes, want the original response", at, err)
 			}
 			at += n
 		}
@@ -242,7 +243,7 @@ func TestRangeFromDamaged(t *testing.T) {
 	must(t, err)
 	read := n
 	if closed(f.Failure()) {
-		t.Fatal("nothing is damaged yet")
+		t.Fatal("the member failed before the damage was read")
 	}
 	for err == nil {
 		n, err = src.Read(piece)
@@ -250,7 +251,7 @@ func TestRangeFromDamaged(t *testing.T) {
 	}
 	var e *errs.Error
 	if !errors.As(err, &e) || e.Code != errs.DataLoss || read >= src.Size() || read < 99*3000 {
-		t.Errorf("after %d bytes: %v", read, err)
+		t.Errorf("got error %v after %d bytes, want DataLoss near the end of the response", err, read)
 	}
 	await(t, f.Failure(), "the member's failure")
 }
@@ -272,13 +273,13 @@ func TestLongKeysCount(t *testing.T) {
 		defer f.responseBytes.mu.Unlock()
 		count++
 		if f.responseBytes.all < size {
-			t.Errorf("%d bytes are counted", f.responseBytes.all)
+			t.Errorf("%d response bytes are counted, want at least %d", f.responseBytes.all, size)
 		}
 		return nil
 	}
 	must(t, f.RangeStream(ctx, r, check))
 	if count < keys/2 {
-		t.Errorf("only %d messages", count)
+		t.Errorf("got %d messages, want at least %d", count, keys/2)
 	}
 	_, src, err := f.Range(ctx, r)
 	must(t, err)

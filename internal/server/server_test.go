@@ -28,7 +28,7 @@ func TestWaitEnds(t *testing.T) {
 		cancel()
 		_, err := caller.Whole(f.Put(ctx, putRequest(t, &pb.PutRequest{Key: []byte("k")})))
 		if !errors.Is(err, errs.ErrRawCanceled) {
-			t.Fatal(err)
+			t.Fatalf("Put with a canceled context: got error %v, want %v", err, errs.ErrRawCanceled)
 		}
 	})
 	t.Run("no leader, client's deadline", func(t *testing.T) {
@@ -37,26 +37,26 @@ func TestWaitEnds(t *testing.T) {
 		defer cancel()
 		_, err := caller.Whole(f.Put(ctx, putRequest(t, &pb.PutRequest{Key: []byte("k")})))
 		if !errors.Is(err, errs.ErrRawDeadline) {
-			t.Fatal(err)
+			t.Fatalf("Put past its deadline: got error %v, want %v", err, errs.ErrRawDeadline)
 		}
 	})
 	t.Run("no leader, request timeout", func(t *testing.T) {
 		f := newFixture(t, false, nil)
 		got := later(func() error { return f.put(&pb.PutRequest{Key: []byte("k")}) })
 		if err := advanceUntil(f, time.Second, got, "the timeout"); !errors.Is(err, errs.ErrRawDeadline) {
-			t.Fatal(err)
+			t.Fatalf("Put that timed out: got error %v, want %v", err, errs.ErrRawDeadline)
 		}
 	})
 	t.Run("no leader, read", func(t *testing.T) {
 		f := newFixture(t, false, nil)
 		got := later(func() error { return f.Linearize(context.Background()) })
 		if err := advanceUntil(f, time.Second, got, "the timeout"); !errors.Is(err, errs.ErrTimeout) {
-			t.Fatal(err)
+			t.Fatalf("Linearize that timed out: got error %v, want %v", err, errs.ErrTimeout)
 		}
 		if _, err := caller.Whole(
 			f.Range(t.Context(), &wire.RangeRequest{Key: []byte("k"), Serializable: true}),
 		); err != nil {
-			t.Fatalf("a serializable read needs no leader: %v", err)
+			t.Fatalf("serializable read without a leader: got error %v, want nil", err)
 		}
 	})
 	t.Run("stopped", func(t *testing.T) {
@@ -67,7 +67,7 @@ func TestWaitEnds(t *testing.T) {
 		f.stop()
 		for _, c := range []<-chan error{write, read, renew} {
 			if err := await(t, c, "the end"); !errors.Is(err, errs.ErrStopped) {
-				t.Fatal(err)
+				t.Fatalf("request pending at shutdown: got error %v, want %v", err, errs.ErrStopped)
 			}
 		}
 	})
@@ -102,10 +102,10 @@ func TestAbandoned(t *testing.T) {
 		}
 		f.waiters.put(w)
 		if err := f.abandon(w, c.cause); !errors.Is(err, c.want) {
-			t.Errorf("%s: %v, want %v", c.name, err, c.want)
+			t.Errorf("%s: abandon = %v, want %v", c.name, err, c.want)
 		}
 		if f.waiters.has(99) {
-			t.Errorf("%s: the waiter stayed behind", c.name)
+			t.Errorf("%s: the waiter is still registered after abandon", c.name)
 		}
 	}
 }
@@ -118,7 +118,7 @@ func TestRequestTooLarge(t *testing.T) {
 		err,
 		errs.ErrRequestTooLarge,
 	) {
-		t.Fatal(err)
+		t.Fatalf("Put above the size limit: got error %v, want %v", err, errs.ErrRequestTooLarge)
 	}
 	must(t, f.put(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 900)}))
 }
@@ -147,7 +147,7 @@ func TestLeaseEnds(t *testing.T) {
 	}
 	select {
 	case <-gone:
-		t.Fatal("ended early")
+		t.Fatal("the lease expired before its TTL had passed")
 	default:
 	}
 	f.clock.Advance(time.Second)
@@ -170,7 +170,7 @@ func TestLeaseEnds(t *testing.T) {
 func TestRenewPaths(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.LeaseCheckpoints = true })
 	if _, err := f.Leases.LeaseRenew(t.Context(), 99); !errors.Is(err, errs.ErrLeaseNotFound) {
-		t.Fatal(err)
+		t.Fatalf("LeaseRenew of an unknown lease: got error %v, want %v", err, errs.ErrLeaseNotFound)
 	}
 	// The response is sent after a checkpoint of the lease is cleared through the log.
 	f.grant(7, 350)
@@ -188,7 +188,7 @@ func TestRenewPaths(t *testing.T) {
 		t.Fatalf("LeaseRenew = %d, %v; want 350", ttl, err)
 	}
 	if in, _ := f.cfg.Machine.Leases.Lookup(7); in.Remaining != 0 {
-		t.Fatalf("the checkpoint stayed: %+v", in)
+		t.Fatalf("lease after a renewal = %+v, want its checkpointed remaining time cleared", in)
 	}
 	// IDs that the server chooses are positive and not in use.
 	seen := map[int64]bool{}
@@ -203,7 +203,7 @@ func TestRenewPaths(t *testing.T) {
 	all, err := f.Leases.LeaseLeases(t.Context())
 	must(t, err)
 	if len(all.Leases) != 21 || all.Leases[20].ID != 7 {
-		t.Fatalf("%v is not ordered by what is left", all.Leases)
+		t.Fatalf("leases = %v, want 21 ordered by remaining time, with lease 7 last", all.Leases)
 	}
 }
 
@@ -217,12 +217,12 @@ func TestRenewWithoutPrimary(t *testing.T) {
 	got := later(func() error { _, err := f.Leases.LeaseRenew(ctx, 7); return err })
 	cancel()
 	if err := await(t, got, "the client's end"); !errors.Is(err, errs.ErrCanceled) {
-		t.Fatal(err)
+		t.Fatalf("canceled LeaseRenew: got error %v, want %v", err, errs.ErrCanceled)
 	}
 	got = later(func() error { _, err := f.Leases.LeaseRenew(context.Background(), 7); return err })
 	f.stop()
 	if err := await(t, got, "the server's end"); !errors.Is(err, errs.ErrStopped) {
-		t.Fatal(err)
+		t.Fatalf("LeaseRenew during shutdown: got error %v, want %v", err, errs.ErrStopped)
 	}
 }
 
@@ -238,7 +238,7 @@ func TestQuotaAtApply(t *testing.T) {
 		}
 	}
 	if !errors.Is(err, errs.ErrNoSpace) {
-		t.Fatal(err)
+		t.Fatalf("puts beyond the quota: got error %v, want %v", err, errs.ErrNoSpace)
 	}
 	go func() { // the alarm is the next entry
 		for len(f.Alarms()) == 0 {
@@ -254,7 +254,7 @@ func TestQuotaAtApply(t *testing.T) {
 	for range 8 {
 		wg.Go(func() {
 			if err := f.Space.CheckQuota(t.Context(), 100); !errors.Is(err, errs.ErrNoSpace) {
-				t.Error(err)
+				t.Errorf("CheckQuota after the alarm: got error %v, want %v", err, errs.ErrNoSpace)
 			}
 		})
 	}
@@ -271,7 +271,7 @@ func TestNoLeaderEndsStreams(t *testing.T) {
 	f := newFixture(t, false, nil)
 	lost := make(chan struct{}, 10)
 	f.Health.Register(func() { lost <- struct{}{} })
-	f.Health.Register(func() { t.Error("called after it was unregistered") })()
+	f.Health.Register(func() { t.Error("the callback ran after it was unregistered") })()
 	advanceUntil(f, f.cfg.ElectionTimeout, lost, "the stream to end")
 }
 
@@ -300,7 +300,7 @@ func TestCompactPhysical(t *testing.T) {
 		t.Fatalf("finished compaction = %d when the request returned, want 2000", f.kv.FinishedCompaction())
 	}
 	if err := compact(); !errors.Is(err, errs.ErrCompacted) {
-		t.Fatal(err)
+		t.Fatalf("second compaction at the same revision: got error %v, want %v", err, errs.ErrCompacted)
 	}
 }
 
@@ -315,18 +315,18 @@ func TestFaults(t *testing.T) {
 		{context.DeadlineExceeded, errs.ErrRawDeadline},
 	} {
 		if got := fa.check(c.in); !errors.Is(got, c.want) {
-			t.Errorf("%v became %v", c.in, got)
+			t.Errorf("check(%v) = %v, want %v", c.in, got, c.want)
 		}
 	}
 	if reported != nil {
-		t.Fatalf("reported %v", reported)
+		t.Fatalf("reported failures = %v, want none", reported)
 	}
 	var e *errs.Error
 	if err := fa.check(
 		errors.New("bad sector"),
 	); !errors.As(err, &e) || e.Code != errs.DataLoss || !strings.Contains(e.Text, "bad sector") ||
 		len(reported) != 1 {
-		t.Fatalf("%v, reported %v", err, reported)
+		t.Fatalf("check = %v and reported %v, want DataLoss with \"bad sector\", reported once", err, reported)
 	}
 }
 
@@ -338,13 +338,13 @@ func TestStatus(t *testing.T) {
 	must(t, err)
 	if st.Header.Revision != 2 || st.Leader != ownID || st.RaftAppliedIndex == 0 || st.RaftIndex < st.RaftAppliedIndex ||
 		st.Version != "3.7.1" || len(st.Errors) != 0 || st.DbSize == 0 {
-		t.Fatalf("unexpected status: %v", st)
+		t.Fatalf("Status = %v, want a healthy 3.7.1 leader at revision 2 with raft indexes and a size", st)
 	}
 	for _, linearizable := range []bool{true, false} {
 		must(t, f.Read(t.Context(), linearizable))
 	}
 	if !f.HasLeader() || f.IsLearner() {
-		t.Fatal("leader unknown, or a learner")
+		t.Fatalf("HasLeader() = %v and IsLearner() = %v, want true and false", f.HasLeader(), f.IsLearner())
 	}
 	if _, err := f.MoveLeader(
 		t.Context(),
@@ -353,10 +353,10 @@ func TestStatus(t *testing.T) {
 		err,
 		errs.ErrBadLeaderTransferee,
 	) {
-		t.Fatal(err)
+		t.Fatalf("MoveLeader to an unknown member: got error %v, want %v", err, errs.ErrBadLeaderTransferee)
 	}
 	if _, err := f.Server.Alarm(t.Context(), &pb.AlarmRequest{Action: 9}); !errors.Is(err, errs.ErrUnknownMethod) {
-		t.Fatal(err)
+		t.Fatalf("Alarm with an unknown action: got error %v, want %v", err, errs.ErrUnknownMethod)
 	}
 	for _, id := range []uint64{1, ownID} {
 		_, err := f.Cluster.MemberRemove(t.Context(), &pb.MemberRemoveRequest{ID: id})
@@ -367,7 +367,7 @@ func TestStatus(t *testing.T) {
 			err,
 			want,
 		) {
-			t.Fatalf("remove %x: %v", id, err)
+			t.Fatalf("MemberRemove(%x): got error %v, want %v", id, err, want)
 		}
 	}
 }

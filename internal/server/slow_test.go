@@ -32,7 +32,7 @@ func one(t *testing.T, lines *observer.ObservedLogs, msg string) map[string]any 
 	t.Helper()
 	all := lines.FilterMessage(msg).All()
 	if len(all) != 1 {
-		t.Fatalf("%d lines %q", len(all), msg)
+		t.Fatalf("got %d log lines %q, want 1", len(all), msg)
 	}
 	return all[0].ContextMap()
 }
@@ -52,13 +52,13 @@ func TestSlowEntryIsLogged(t *testing.T) {
 		case strings.Contains(request, `put:<key:"foo" value_size:6 >`):
 			puts++
 			if r, _ := fields["response"].(string); !strings.HasPrefix(r, "size:") || fields["prefix"] != "" {
-				t.Errorf("put: %v", fields)
+				t.Errorf("log fields of the put = %v, want a response size and an empty prefix", fields)
 			}
 		case request == `key:"foo" `:
 			ranges++
 			if r, _ := fields["response"].(string); !strings.HasPrefix(r, "range_response_count:1 size:") ||
 				fields["prefix"] != "read-only range " {
-				t.Errorf("range: %v", fields)
+				t.Errorf("log fields of the range = %v, want a count of 1, a size and the read-only prefix", fields)
 			}
 		}
 		if strings.Contains(request, "secret") {
@@ -66,7 +66,7 @@ func TestSlowEntryIsLogged(t *testing.T) {
 		}
 	}
 	if puts != 1 || ranges != 1 {
-		t.Fatalf("%d puts, %d ranges", puts, ranges)
+		t.Fatalf("%d puts and %d ranges were logged, want 1 of each", puts, ranges)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestRefusedEntryIsLogged(t *testing.T) {
 		err,
 		errs.ErrLeaseNotFound,
 	) {
-		t.Fatal(err)
+		t.Fatalf("LeaseRevoke of an unknown lease: got error %v, want %v", err, errs.ErrLeaseNotFound)
 	}
 	fields := one(t, lines, "failed to apply request")
 	if r, _ := fields["request"].(string); !strings.HasSuffix(r, "lease_revoke:<ID:77 >") || fields["error"] == nil {
@@ -89,7 +89,7 @@ func TestRefusedEntryIsLogged(t *testing.T) {
 	}
 	must(t, f.compact(1))
 	if err := f.compact(1); !errors.Is(err, errs.ErrCompacted) {
-		t.Fatal(err)
+		t.Fatalf("second compaction at the same revision: got error %v, want %v", err, errs.ErrCompacted)
 	}
 	one(t, lines, "failed to apply request")
 }
@@ -102,14 +102,14 @@ func TestTrace(t *testing.T) {
 	body := putRequest(t, &pb.PutRequest{Key: []byte("foo"), Value: []byte("secret")}).Raw
 	f.traceWrite(wire.KindPut, body, start, at(100), span{at(10), at(20)})
 	if lines.FilterMessage("trace").Len() != 0 {
-		t.Fatal("traced at the limit")
+		t.Fatal("a write exactly at the limit was traced, want no trace")
 	}
 	f.traceWrite(wire.KindPut, body, start, at(201), span{at(150), at(160)})
 	fields := one(t, lines, "trace")
 	steps, _ := fields["steps"].([]any)
 	if len(steps) != 2 || !strings.Contains(steps[0].(string), "'process raft request' (duration: 150ms)") ||
 		!strings.Contains(steps[1].(string), "(duration: 41ms)") {
-		t.Errorf("steps %v", steps)
+		t.Errorf("trace steps = %v, want 150ms for the raft request and then 41ms", steps)
 	}
 	for name, want := range map[string]any{
 		"operation":  "put",

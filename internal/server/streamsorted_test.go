@@ -62,13 +62,13 @@ func TestStreamsSortAsRangesDo(t *testing.T) {
 					t.Errorf("%v:\n got %v\nwant %v", p, got, want)
 				}
 				if target != pb.RangeRequest_KEY && pieces != 1 {
-					t.Errorf("%v: %d pieces", p, pieces)
+					t.Errorf("%v: got %d pieces, want 1 unless sorted by key", p, pieces)
 				}
 			}
 		}
 	}
 	later := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Revision: 9999, SortTarget: pb.RangeRequest_VALUE}
 	if _, pieces, err := f.streamed(later); pieces != 0 || !errors.Is(err, errs.ErrFutureRev) {
-		t.Errorf("a revision that is not there yet: %d pieces, %v", pieces, err)
+		t.Errorf("stream at a future revision: got %d pieces, %v; want 0, ErrFutureRev", pieces, err)
 	}
 }

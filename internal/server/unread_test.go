@@ -48,11 +48,12 @@ func TestUnreadAnswers(t *testing.T) {
 			must(t, proto.Unmarshal(msg, &x))
 			for i, r := range x.Responses {
 				if i > 0 && (len(r.GetResponseRange().Kvs) != 21 || r.GetResponseRange().Header.Revision != x.Header.Revision) {
-					t.Errorf("%s: operation %d returned %d pairs", how, i, len(r.GetResponseRange().Kvs))
+					t.Errorf("%s: operation %d returned %d pairs, want 21 at the transaction's revision",
+						how, i, len(r.GetResponseRange().Kvs))
 				}
 			}
 			if len(x.Responses) != 4 {
-				t.Errorf("%s: %d responses", how, len(x.Responses))
+				t.Errorf("%s: got %d responses, want 4", how, len(x.Responses))
 			}
 		}
 		r := txnRequest(t, &pb.TxnRequest{Success: ops})
@@ -82,7 +83,7 @@ func TestUnreadAnswers(t *testing.T) {
 		var gone pb.DeleteRangeResponse
 		must(t, proto.Unmarshal(got.msg, &gone))
 		if gone.Deleted != 21 || len(gone.PrevKvs) != 21 {
-			t.Errorf("%d pairs deleted, %d returned", gone.Deleted, len(gone.PrevKvs))
+			t.Errorf("%d pairs were deleted and %d returned, want 21 of each", gone.Deleted, len(gone.PrevKvs))
 		}
 	}
 }
@@ -109,7 +110,8 @@ func TestManyLargeAnswers(t *testing.T) {
 		var p pb.PutResponse
 		must(t, proto.Unmarshal(got.msg, &p))
 		if p.PrevKv.GetModRevision() != int64(i+2) || p.Header.Revision < int64(i+3) || len(p.PrevKv.Value) != size {
-			t.Fatalf("put %d returned revision %d", i, p.PrevKv.GetModRevision())
+			t.Fatalf("put %d: previous revision = %d, want %d with a value of %d bytes and a later header",
+				i, p.PrevKv.GetModRevision(), i+2, size)
 		}
 		if len(c.size) == 0 {
 			built++
@@ -172,7 +174,7 @@ func TestTooLargeAnswer(t *testing.T) {
 		t.Helper()
 		var e *errs.Error
 		if !errors.As(err, &e) || e.Code != errs.ResourceExhausted || !strings.Contains(e.Text, "larger than max") {
-			t.Errorf("%s: %v", how, err)
+			t.Errorf("%s: got error %v, want ResourceExhausted with \"larger than max\"", how, err)
 		}
 	}
 	before := f.revision()
@@ -200,7 +202,7 @@ func TestUnreadAnswerGivenUp(t *testing.T) {
 		w.put(&waiter{id: 7, to: newTold()})
 		canceled := false
 		if _, ok := w.setCancel(7, func() { canceled = true }); !ok {
-			t.Fatal("no request waits")
+			t.Fatal("setCancel found no waiting request")
 		}
 		giveUp()
 		if _, ok := w.setCancel(7, nil); !canceled || ok {
@@ -220,7 +222,7 @@ func TestUnreadAnswerTooLate(t *testing.T) {
 		closed := 0
 		inOrder(w.add(7), func() { w.deliver(7, outcome{src: &rangeSource{release: func() { closed++ }}}) })
 		if closed != 1 {
-			t.Errorf("%s: closed %d times", name, closed)
+			t.Errorf("%s: the source was closed %d times, want once", name, closed)
 		}
 	}
 }

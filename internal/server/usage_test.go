@@ -37,13 +37,15 @@ func TestUsage(t *testing.T) {
 	a := f.usageOf(&keelsonv1.UsageRequest{})
 	if g := a.Groups[0]; len(a.Groups) != 1 || g.Name != "a/" || g.Keys != 5 || g.Versions != 10 || g.LiveBytes < 500 ||
 		g.HistoryBytes < 500 {
-		t.Errorf("unexpected groups: %v", a.Groups)
+		t.Errorf("groups = %v, want only a/ with 5 keys, 10 versions and 500+ bytes each of live data and history",
+			a.Groups)
 	}
 	if sum := a.Total.LiveBytes + a.Total.HistoryBytes; sum > a.DbSizeInUse || sum < a.DbSizeInUse-100 ||
 		a.Revision != 11 ||
 		a.MemberId != ownID ||
 		a.DbSizeQuota != 1<<30 {
-		t.Errorf("unexpected usage: %v", a)
+		t.Errorf("usage = %v, want totals close to the size in use, revision 11, this member's ID and a 1 GiB quota",
+			a)
 	}
 	if f.usageOf(&keelsonv1.UsageRequest{}) != a {
 		t.Error("an identical request did not get the cached response")

@@ -31,18 +31,18 @@ func TestClusterVersion(t *testing.T) {
 	c.until("the first decision", all("3.7.0"))
 	l := c.leader()
 	if !l.IsCapable() {
-		t.Fatal("not capable of its own version")
+		t.Fatal("IsCapable() at the member's own version = false, want true")
 	}
 	for _, v := range []string{"3.8.0", "4.0.0", "2.9.0"} {
 		l.cfg.Machine.Members.SetVersion(v)
 		if l.IsCapable() {
-			t.Errorf("capable of %s", v)
+			t.Errorf("IsCapable() at cluster version %q = true, want false", v)
 		}
 	}
 	for _, v := range []string{"3.0.0", "3.6.0", ""} {
 		l.cfg.Machine.Members.SetVersion(v)
 		if !l.IsCapable() {
-			t.Errorf("not capable of %q", v)
+			t.Errorf("IsCapable() at cluster version %q = false, want true", v)
 		}
 	}
 	l.cfg.Machine.Members.SetVersion("3.7.0")
@@ -65,7 +65,7 @@ func TestMixedVersions(t *testing.T) {
 		&pb.StatusRequest{},
 	); err != nil || st.StorageVersion != "3.6.0" ||
 		st.Version != "3.7.1" {
-		t.Fatalf("unexpected status: %v, %v", st, err)
+		t.Fatalf("Status = %v, %v; want version 3.7.1 and storage version 3.6.0", st, err)
 	}
 	c.set(func() { c.versions[3] = "3.7.0" })
 	if c.leader().id == 3 { // it uses its own version, not /version
@@ -88,11 +88,11 @@ func TestTooNewVersionStops(t *testing.T) {
 		return err
 	})
 	if err := await(t, f.Failure(), "the failure"); err == nil {
-		t.Fatal("no reason")
+		t.Fatal("the member failed with a nil error, want a reason")
 	}
 	f.stop()
 	if err := await(t, got, "the response"); err == nil {
-		t.Fatal("acknowledged")
+		t.Fatal("the request succeeded, want an error")
 	}
 }
 
@@ -118,7 +118,7 @@ func TestDowngrade(t *testing.T) {
 	})
 	f.cfg.Machine.Members.SetVersion("")
 	if _, err := c.downgrade(f, validate, "3.6"); !errors.Is(err, errs.ErrClusterVersionUnavailable) {
-		t.Error(err)
+		t.Errorf("downgrade without a cluster version: got error %v, want %v", err, errs.ErrClusterVersionUnavailable)
 	}
 	f.cfg.Machine.Members.SetVersion("3.7.0")
 	for _, action := range []pb.DowngradeRequest_DowngradeAction{validate, enable} {
@@ -132,7 +132,7 @@ func TestDowngrade(t *testing.T) {
 			"2.6":   errs.ErrInvalidDowngradeTargetVersion,
 		} {
 			if _, err := c.downgrade(f, action, in); !errors.Is(err, want) {
-				t.Errorf("%v %q: %v, want %v", action, in, err, want)
+				t.Errorf("downgrade(%v, %q): got error %v, want %v", action, in, err, want)
 			}
 		}
 	}
@@ -143,7 +143,7 @@ func TestDowngrade(t *testing.T) {
 		err,
 		errs.ErrUnknownMethod,
 	) {
-		t.Error(err)
+		t.Errorf("Downgrade with an unknown action: got error %v, want %v", err, errs.ErrUnknownMethod)
 	}
 	if r, err := c.downgrade(f, cancel, ""); err != nil || r.Version != "3.7" {
 		t.Errorf("cancel = %v, %v; want version 3.7", r, err)
@@ -160,7 +160,7 @@ func TestDowngrade(t *testing.T) {
 		"3.6",
 	); !errors.Is(err, errs.ErrDowngradeInProcess) &&
 		!errors.Is(err, errs.ErrInvalidDowngradeTargetVersion) {
-		t.Error(err)
+		t.Errorf("second downgrade: got error %v, want ErrDowngradeInProcess or ErrInvalidDowngradeTargetVersion", err)
 	}
 	var enabled bool
 	must(
@@ -197,7 +197,7 @@ func TestDowngrade(t *testing.T) {
 		c.advance(1e7)
 	}
 	if !l.cfg.Machine.Members.DowngradeJob().Enabled {
-		t.Fatal("ended although one member has the old program")
+		t.Fatal("the downgrade ended although one member has not been downgraded")
 	}
 	must(t, l.OnApply(t.Context(), func() { l.Versions.Server = "3.6.5" }))
 	c.until("the end", func() bool { return f.cfg.Machine.Members.DowngradeJob() == (membership.Downgrade{}) })

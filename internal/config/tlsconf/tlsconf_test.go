@@ -160,11 +160,11 @@ func wantErr(t *testing.T, want string, srvErr, cliErr error) {
 	t.Helper()
 	switch {
 	case want == "" && (srvErr != nil || cliErr != nil):
-		t.Errorf("server: %v, client: %v", srvErr, cliErr)
+		t.Errorf("handshake: got server error %v and client error %v, want neither", srvErr, cliErr)
 	case want != "" && (srvErr == nil || !strings.Contains(srvErr.Error(), want)):
 		t.Errorf("server: %v, want %s", srvErr, want)
 	case want != "" && cliErr == nil:
-		t.Error("the client noticed nothing")
+		t.Error("the client's handshake succeeded, want an error")
 	}
 }
 
@@ -238,7 +238,7 @@ func TestWhoIsLetIn(t *testing.T) {
 			wantErr(t, row.want, srvErr, cliErr)
 			if certs := srv.ConnectionState().PeerCertificates; row.want == "" && len(certs) > 0 &&
 				certs[0].Subject.CommonName != "alice" {
-				t.Errorf("the server sees %s", certs[0].Subject.CommonName)
+				t.Errorf("the client's common name at the server = %q, want \"alice\"", certs[0].Subject.CommonName)
 			}
 		})
 	}
@@ -261,12 +261,12 @@ func TestDiallerChecks(t *testing.T) {
 		b.open(alice).Client(),
 	); err == nil ||
 		err.Error() != "client certificate authentication failed" {
-		t.Errorf("allowed names: %v", err)
+		t.Errorf("handshake with a common name that is not allowed: got error %v, want an authentication failure", err)
 	}
 	alice.AllowedCNs = nil
 	_, _, _, err := shake(t, server, b.open(alice, func(o *Options) { o.ServerName = "elsewhere" }).Client())
 	if err == nil || !strings.Contains(err.Error(), "x509: certificate is valid for srv, server.example, not elsewhere") {
-		t.Errorf("name: %v", err)
+		t.Errorf("handshake with the wrong server name: got error %v, want a name mismatch", err)
 	}
 }
 
@@ -284,7 +284,7 @@ func TestReload(t *testing.T) {
 	first := serial()
 	b.issue("server")
 	if again := serial(); again == first {
-		t.Error("the old certificate is shown")
+		t.Error("the server still presents the old certificate, want the new one")
 	}
 	b.must(b.fs.Remove("server.key"))
 	_, _, srvErr, cliErr := shake(t, server, client)
@@ -294,7 +294,7 @@ func TestReload(t *testing.T) {
 	wantErr(t, "tls: failed to find any PEM data in key input", srvErr, cliErr)
 	for _, msg := range []string{"failed to find peer cert files", "failed to create peer certificate"} {
 		if n := b.log.FilterMessage(msg).FilterField(zap.String("cert-file", "server.pem")).Len(); n != 1 {
-			t.Errorf("%d lines %q", n, msg)
+			t.Errorf("got %d log lines %q, want 1", n, msg)
 		}
 	}
 	b.issue("server")
@@ -346,7 +346,8 @@ func TestPolicy(t *testing.T) {
 	wantErr(t, "", srvErr, cliErr)
 	if cs := cli.ConnectionState(); cs.Version != tls.VersionTLS12 ||
 		cs.CipherSuite != tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256 {
-		t.Errorf("%x %x", cs.Version, cs.CipherSuite)
+		t.Errorf("got TLS version %#x and cipher suite %#x, want TLS 1.2 with ChaCha20-Poly1305",
+			cs.Version, cs.CipherSuite)
 	}
 	young := b.open(files, func(o *Options) { o.Policy.MinVersion = "TLS1.3" }).Server()
 	_, _, srvErr, cliErr = shake(t, young, b.open(files, old).Client())
@@ -378,7 +379,7 @@ func TestOpenRefuses(t *testing.T) {
 		o := Options{Files: good, FS: b.fs, Logger: b.lg}
 		row.change(&o)
 		if _, err := Open(o); err == nil || !strings.Contains(err.Error(), row.want) {
-			t.Errorf("%v, want %s", err, row.want)
+			t.Errorf("Open: got error %v, want %q", err, row.want)
 		}
 	}
 }
@@ -458,17 +459,17 @@ func TestRejected(t *testing.T) {
 	s.Rejected(srv, io.EOF)
 	lines := b.log.FilterMessage("rejected connection on peer endpoint").All()
 	if len(lines) != 2 || lines[0].Level != zap.WarnLevel || lines[1].Level != zap.DebugLevel {
-		t.Fatalf("%+v", lines)
+		t.Fatalf("log = %+v, want a warning and then a debug line", lines)
 	}
 	var keys []string
 	for _, f := range lines[0].Context {
 		keys = append(keys, f.Key)
 	}
 	if got := strings.Join(keys, " "); got != "remote-addr server-name ip-addresses dns-names error" {
-		t.Errorf("fields: %s", got)
+		t.Errorf("log fields = %q, want remote-addr, server-name, ip-addresses, dns-names and error", got)
 	}
 	if err := s.CheckAddress(t.Context(), srv); err == nil {
-		t.Error("srv is not 127.0.0.1 anywhere")
+		t.Error("CheckAddress succeeded, want an error because the certificate does not name 127.0.0.1")
 	}
 }
 
@@ -489,10 +490,11 @@ func TestSelfSigned(t *testing.T) {
 	wantErr(t, "", srvErr, cliErr)
 	cert := cli.ConnectionState().PeerCertificates[0]
 	if cert.NotAfter.Before(cert.NotBefore.AddDate(299, 0, 0)) {
-		t.Errorf("valid until %v", cert.NotAfter)
+		t.Errorf("NotAfter = %v, want at least 299 years after NotBefore", cert.NotAfter)
 	}
 	if len(cert.IPAddresses) != 2 || len(cert.DNSNames) != 1 || cert.Subject.Organization[0] != "etcd" || !cert.IsCA {
-		t.Errorf("%v %v %v", cert.IPAddresses, cert.DNSNames, cert.Subject)
+		t.Errorf("got IP addresses %v, DNS names %v and subject %v; want a CA of etcd with 2 addresses and 1 name",
+			cert.IPAddresses, cert.DNSNames, cert.Subject)
 	}
 	read := func() string {
 		data, err := vfs.ReadFile(b.fs, files.CertFile, maxFileBytes)
@@ -503,7 +505,7 @@ func TestSelfSigned(t *testing.T) {
 	again, err := SelfSigned(o)
 	b.must(err)
 	if again.CertFile != files.CertFile || read() != before {
-		t.Error("the certificate was made again")
+		t.Error("SelfSigned generated a new certificate, want the existing one reused")
 	}
 	// Simulate a crash between writing the two files.
 	b.must(b.fs.Remove(files.KeyFile))
@@ -511,10 +513,10 @@ func TestSelfSigned(t *testing.T) {
 	b.must(err)
 	b.open(files)
 	if read() == before {
-		t.Error("the certificate does not belong to the key")
+		t.Error("SelfSigned kept a certificate that does not match the key, want a new one")
 	}
 	o.Years = 0
 	if _, err := SelfSigned(o); err == nil {
-		t.Error("a certificate for 0 years")
+		t.Error("SelfSigned with a validity of 0 years succeeded, want an error")
 	}
 }

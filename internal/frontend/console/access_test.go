@@ -79,7 +79,7 @@ func TestEveryPathRejectsStrangers(t *testing.T) {
 	b.signIn("ann", "right")
 	if !strings.HasPrefix(b.cookie, "__Host-keelson=") ||
 		!strings.HasSuffix(b.cookie, "; Path=/; HttpOnly; Secure; SameSite=Strict") {
-		t.Errorf("cookie %s", b.cookie)
+		t.Errorf("cookie = %q, want a __Host-keelson cookie that is HttpOnly, Secure and SameSite=Strict", b.cookie)
 	}
 	header := func(name, value string) func(*http.Request) {
 		return func(r *http.Request) { r.Header.Set(name, value) }
@@ -103,7 +103,8 @@ func TestEveryPathRejectsStrangers(t *testing.T) {
 			w := b.post(path, "{}", c.change)
 			if w.Code != c.status || w.Header().Get("Content-Security-Policy") == "" ||
 				strings.Contains(w.Body.String(), b.proof) {
-				t.Errorf("%s, %s: %d %s", path, name, w.Code, w.Body)
+				t.Errorf("%s, %s: got %d %q, want %d with a Content-Security-Policy and without the proof",
+					path, name, w.Code, w.Body, c.status)
 			}
 		}
 		if slices.Contains([]string{"put", "delete", "compact", "disarm", "move-leader"}, path) &&
@@ -118,12 +119,12 @@ func TestSessionsEnd(t *testing.T) {
 	b.signIn("ann", "right")
 	b.clock.Advance(31 * time.Minute)
 	if b.isSignedIn() {
-		t.Error("an idle session stays")
+		t.Error("the session is still valid after 31 idle minutes")
 	}
 	b.signIn("ann", "right")
 	for age := time.Duration(0); age < 13*time.Hour; age += 29 * time.Minute {
 		if b.isSignedIn() != (age < 12*time.Hour) {
-			t.Fatalf("a busy session after %v", age)
+			t.Fatalf("active session after %v: signed in = %v, want %v", age, age >= 12*time.Hour, age < 12*time.Hour)
 		}
 		b.clock.Advance(29 * time.Minute)
 	}
@@ -143,7 +144,8 @@ func TestOneUserCannotDisplaceAnother(t *testing.T) {
 		greedy.signIn("ann", "right")
 	}
 	if n := len(root.sessions.byCookie); n != maxSessions || !root.isSignedIn() || !greedy.isSignedIn() {
-		t.Errorf("%d sessions, root signed in: %v", n, root.isSignedIn())
+		t.Errorf("got %d sessions, root signed in = %v; want %d, with both users signed in",
+			n, root.isSignedIn(), maxSessions)
 	}
 }
 
@@ -189,11 +191,11 @@ func TestFilesAreSmallAndLibrariesUnchanged(t *testing.T) {
 			t.Errorf("%s differs from its release: make generate NAME=console", name)
 		}
 		if !ok && strings.Contains(strings.ToLower(string(content)), "innerhtml") {
-			t.Errorf("%s makes markup from text", name)
+			t.Errorf("%s uses innerHTML, which turns text into markup", name)
 		}
 	}
 	if size > 200_000 {
-		t.Errorf("a browser loads %d bytes", size)
+		t.Errorf("a browser loads %d bytes, want at most 200000", size)
 	}
 }
 

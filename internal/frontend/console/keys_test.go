@@ -66,13 +66,14 @@ func walk(t *testing.T, x *call, prefix Key) (keys []string) {
 			if row.Group {
 				below = walk(t, x, row.Path)
 				if len(below) != int(row.Keys) {
-					t.Fatalf("%q counts %d of %d keys", row.Path, row.Keys, len(below))
+					t.Fatalf("row %q reports %d keys, want %d", row.Path, row.Keys, len(below))
 				}
 			}
 			keys = append(keys, below...)
 		}
 		if len(a.Rows) > treeRows || len(keys)+int(a.More) != int(a.Keys) {
-			t.Fatalf("%q: %d keys so far, %+v", prefix, len(keys), a)
+			t.Fatalf("tree of %q = %+v after %d keys, want at most %d rows and counts that add up",
+				prefix, a, len(keys), treeRows)
 		}
 		q.From = a.Next
 		if a.More == 0 {
@@ -148,7 +149,8 @@ func TestTreeSkipsGroups(t *testing.T) {
 	want := "[{/registry/example.com/shops/ example.com/shops true 1000} {/registry/minions/ nodes true 1000} " +
 		"{/registry/services/specs/ services true 1000}]"
 	if err != nil || fmt.Sprint(a.(*treeResponse).Rows) != want || c.sent > 3*seekKeys {
-		t.Errorf("%v, %v after reading %d keys", a, err, c.sent)
+		t.Errorf("tree = %v, %v after reading %d keys; want rows %s after at most %d",
+			a, err, c.sent, want, 3*seekKeys)
 	}
 }
 
@@ -161,7 +163,8 @@ func FuzzKeyText(f *testing.F) {
 		text, _ := Key(key).MarshalText()
 		if back.UnmarshalText(text) != nil || string(back) != key ||
 			strings.ContainsFunc(string(text), func(r rune) bool { return !strconv.IsPrint(r) }) {
-			t.Errorf("%q is %q, and then %q", key, text, back)
+			t.Errorf("key %q was encoded as %q and decoded as %q, want printable text and the same key",
+				key, text, back)
 		}
 	})
 }
@@ -177,12 +180,13 @@ func TestSecretsAreHiddenInEveryFormat(t *testing.T) {
 					valueOptions{Format: format, Secret: asked},
 				); err != nil ||
 					strings.Contains(v.Text+v.Note, "ZZZZ") != asked {
-					t.Errorf("%q as %s, asked %v: %q, %v", value, format, asked, v.Text, err)
+					t.Errorf("show(%q) as %s with Secret=%v = %q, %v; want the secret only on request",
+						value, format, asked, v.Text, err)
 				}
 			}
 		}
 		if name, _ := new(Console).nameChange(&mvccpb.KeyValue{}, kv); name != "Changed" {
-			t.Errorf("the version is called %s", name)
+			t.Errorf("nameChange = %q, want \"Changed\"", name)
 		}
 	}
 }
@@ -226,7 +230,8 @@ func TestBatchesAreBounded(t *testing.T) {
 	if last := next.Events[len(next.Events)-1]; next.Count != 1000 || len(next.Events) != batchEvents ||
 		last.Revision != 999 ||
 		len(last.Key) != maxListedKey {
-		t.Errorf("%d of %d events, up to %d", len(next.Events), next.Count, last.Revision)
+		t.Errorf("the batch has %d of %d events, up to revision %d; want %d of 1000, up to 999, with truncated keys",
+			len(next.Events), next.Count, last.Revision, batchEvents)
 	}
 }
 
@@ -238,7 +243,8 @@ func TestIndentationIsBounded(t *testing.T) {
 			valueOptions{Format: "json"},
 		); err != nil ||
 			v.Text != value {
-			t.Errorf("depth %d: %d bytes as %s, %v", depth, len(v.Text), v.Format, err)
+			t.Errorf("depth %d: show returned %d bytes as %s, %v; want the value unchanged",
+				depth, len(v.Text), v.Format, err)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func TestSentences(t *testing.T) {
 		for _, p := range o.Problems {
 			got = append(got, p.Level, p.Sentence)
 			if p.Steps[0].Command == "" {
-				t.Errorf("%s has no command", p.Sentence)
+				t.Errorf("the first step of problem %q has no command", p.Sentence)
 			}
 		}
 		if strings.Join(got, " ") != want {

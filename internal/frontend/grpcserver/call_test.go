@@ -26,7 +26,8 @@ func TestUnary(t *testing.T) {
 				t.Fatalf("%s with %d bytes: %v", method, size, err)
 			}
 			if string(out.Value) != string(in.Value) {
-				t.Fatalf("%s with %d bytes: %d came back", method, size, len(out.Value))
+				t.Fatalf("%s with %d bytes: got %d bytes that differ from the request, want an echo",
+					method, size, len(out.Value))
 			}
 		}
 	}
@@ -48,7 +49,7 @@ func TestAttached(t *testing.T) {
 			c.Attach(m)
 		}
 		if m.busy {
-			t.Error("shared by two calls")
+			t.Error("two calls share the attached value")
 		}
 		m.busy = true
 		held = append(held, c)
@@ -63,7 +64,7 @@ func TestAttached(t *testing.T) {
 	const calls = 4000
 	s.ServeConn(newFeed("/test.Inline/Mine", nil, calls, 16))
 	if made < 4 || made > calls/2 { // the pool may drop some Calls
-		t.Errorf("made %d for %d calls, four at a time", made, calls)
+		t.Errorf("made %d attached values for %d calls, four at a time; want 4 to %d", made, calls, calls/2)
 	}
 }
 
@@ -78,7 +79,7 @@ func TestUnaryConcurrently(t *testing.T) {
 				if err := cc.Invoke(ctx, unaryMethods[(i+j)%len(unaryMethods)], in, out); err != nil {
 					t.Error(err)
 				} else if string(out.Value) != string(in.Value) {
-					t.Errorf("sent %q, got %q", in.Value, out.Value)
+					t.Errorf("echo of %q = %q, want the same text", in.Value, out.Value)
 				}
 			}
 		})
@@ -106,7 +107,7 @@ func TestStatuses(t *testing.T) {
 	} {
 		err := cc.Invoke(testContext(t), c.method, value(c.request), new(bytesValue))
 		if got := status.Convert(err); got.Code() != c.want.Code() || got.Message() != c.want.Message() {
-			t.Errorf("%s %.20q: %v, want %v", c.method, c.request, got, c.want)
+			t.Errorf("%s(%.20q): got status %v, want %v", c.method, c.request, got, c.want)
 		}
 	}
 }

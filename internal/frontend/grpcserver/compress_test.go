@@ -88,11 +88,12 @@ func TestCompressedStream(t *testing.T) {
 		for i := range 10 {
 			got := new(bytesValue)
 			if err := cs.RecvMsg(got); err != nil || string(got.Value) != strings.Repeat(string(rune('a'+i)), 1000*i) {
-				t.Fatalf("%s: message %d: %d bytes, %v", method, i, len(got.Value), err)
+				t.Fatalf("%s: message %d: got %d bytes, %v; want the %d bytes that were sent",
+					method, i, len(got.Value), err, 1000*i)
 			}
 		}
 		if err := cs.RecvMsg(new(bytesValue)); err != io.EOF {
-			t.Fatalf("%s: %v at the end", method, err)
+			t.Fatalf("%s: RecvMsg after the last message = %v, want EOF", method, err)
 		}
 	}
 	if n := s.budget.queued.Load(); n != 0 {
@@ -117,14 +118,15 @@ func TestCompressedFrom(t *testing.T) {
 			t.Fatalf("%d bytes: flag %d, want %d", size, data[0], flag)
 		}
 		if got := data[prefixBytes:]; flag == 0 && !bytes.Equal(got, want) {
-			t.Errorf("%d bytes: others came", size)
+			t.Errorf("the uncompressed message of %d bytes differs from its source", size)
 		} else if flag == 1 {
 			r, err := gzip.NewReader(bytes.NewReader(got))
 			if err != nil {
 				t.Fatal(err)
 			}
 			if got, err := io.ReadAll(r); err != nil || !bytes.Equal(got, want) {
-				t.Errorf("%d bytes: %d others came, %v", size, len(got), err)
+				t.Errorf("decompressing a message of %d bytes: got %d bytes, %v; want the source's bytes",
+					size, len(got), err)
 			}
 		}
 		if n := s.budget.queued.Load(); n != 0 {
@@ -148,15 +150,15 @@ func TestCompressedMessageGrowsInParts(t *testing.T) {
 			t.Fatalf("Write = %d, %v; want %d, nil", wrote, err, n)
 		}
 		if first != nil && first != &p.parts[0][0] {
-			t.Fatal("what was written was moved")
+			t.Fatal("the first part moved in memory, want it to stay in place as the message grows")
 		}
 	}
 	for _, piece := range p.parts {
 		if cap(piece) > maxPartBytes {
-			t.Errorf("a piece of %d bytes", cap(piece))
+			t.Errorf("a part has a capacity of %d bytes, want at most %d", cap(piece), maxPartBytes)
 		}
 	}
 	if p.bytes != len(want) || !bytes.Equal(bytes.Join(p.parts, nil), want) {
-		t.Errorf("%d bytes, or others", p.bytes)
+		t.Errorf("the parts hold %d bytes, want the %d bytes that were written", p.bytes, len(want))
 	}
 }

@@ -101,7 +101,7 @@ func TestBucketKeepsItsRate(t *testing.T) {
 	for round := range 100 {
 		for range 19 {
 			if !b.take(instant(round) * instant(1900*time.Millisecond)) {
-				t.Fatalf("refused in round %d", round)
+				t.Fatalf("round %d: take = false, want true within the bucket's rate", round)
 			}
 		}
 	}

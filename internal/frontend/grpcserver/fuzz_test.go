@@ -75,10 +75,10 @@ func FuzzConnection(f *testing.F) {
 			s.budget.queued.Load(),
 		)
 		if left != "0 0 0 0 0 <nil> 0 0" {
-			t.Fatal("left behind: ", left)
+			t.Fatalf("state after the connection closed = %q, want all zero", left)
 		}
 		if len(c.reader.buffer.bytes) > maxReadBuffer {
-			t.Fatalf("a read buffer of %d bytes", len(c.reader.buffer.bytes))
+			t.Fatalf("the read buffer has %d bytes, want at most %d", len(c.reader.buffer.bytes), maxReadBuffer)
 		}
 	})
 }
@@ -101,13 +101,13 @@ func FuzzHeaderBlocks(f *testing.F) {
 			}
 			h, got := c.decode(block)
 			if (err == nil) != (got == nil) {
-				t.Fatalf("%x: %v, want %v", block, got, err)
+				t.Fatalf("decode(%x): got error %v, want %v", block, got, err)
 			}
 			if err != nil {
 				return
 			}
 			if h.malformed == "" && !h.tooLarge && !slices.Equal(h.fields, want) {
-				t.Fatalf("%x: %v, want %v", block, h.fields, want)
+				t.Fatalf("decode(%x): got fields %v, want %v", block, h.fields, want)
 			}
 		}
 	})

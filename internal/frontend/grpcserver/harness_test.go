@@ -180,7 +180,7 @@ func listen(t testing.TB, s *Server) *bufconn.Listener {
 	t.Cleanup(func() {
 		s.Stop()
 		if err := <-served; err != nil && !errors.Is(err, grpc.ErrServerStopped) {
-			t.Errorf("Serve: %v", err)
+			t.Errorf("Serve = %v, want nil or ErrServerStopped", err)
 		}
 	})
 	return l

@@ -20,7 +20,7 @@ func TestHeaderBytesOfOpenStreams(t *testing.T) {
 	}
 	client.must(client.fr.WritePing(false, [8]byte{1}))
 	if got := client.until("ping ack=true"); strings.Contains(got, "headers") {
-		t.Fatalf("repeated headers are refused: %s", got)
+		t.Fatalf("got frames %s, want repeated headers to be accepted", got)
 	}
 	open := func(i int) uint32 {
 		return client.open(false, "/test.Inline/Bidi", "long-bin", strings.Repeat("abcd", 500), "n", fmt.Sprint(i))
@@ -38,7 +38,7 @@ func TestHeaderBytesOfOpenStreams(t *testing.T) {
 		&id,
 	); err != nil ||
 		int(id-first)/2 < 15 {
-		t.Fatalf("stream %d is refused, the first was %d", id, first)
+		t.Fatalf("stream %d was rejected too early, want at least 15 streams accepted from stream %d on", id, first)
 	}
 	for id := first; id < first+10; id += 2 {
 		client.must(client.fr.WriteRSTStream(id, http2.ErrCodeCancel))
@@ -92,7 +92,8 @@ func TestValidBinary(t *testing.T) {
 				text + "==" + text} {
 				_, err := decodeValue("x-bin", value)
 				if got := validBinary(value); got != (err == nil) {
-					t.Fatalf("%d bytes as %.20q...: valid %v, but decoding says %v", n, value, got, err)
+					t.Fatalf("%d bytes as %.20q...: validBinary = %v, want it to agree with the decoder's error %v",
+						n, value, got, err)
 				}
 			}
 		}

@@ -81,7 +81,7 @@ func TestHTTP(t *testing.T) {
 	resp, body := ask(t, c, "GET", "http://there/health?q=x", nil)
 	if body != "GET HTTP/2.0 there tls=false q=x" || resp.ContentLength != int64(len(body)) ||
 		resp.Header.Get("Content-Type") != "text/plain; charset=utf-8" {
-		t.Fatalf("GET /health: unexpected response %v with body %q", resp, body)
+		t.Fatalf("GET /health = %v with body %q, want the handler's plain text response", resp, body)
 	}
 	large := strings.Repeat("0123456789", 300000)
 	resp, body = ask(t, c, "POST", "http://there/echo", strings.NewReader(large))
@@ -100,7 +100,7 @@ func TestHTTP(t *testing.T) {
 		nil,
 	); resp.StatusCode != 200 || body != "" ||
 		resp.ContentLength <= 0 {
-		t.Fatalf("unexpected response %v with body %q", resp, body)
+		t.Fatalf("HEAD /health = %v with body %q, want 200 with a content length and no body", resp, body)
 	}
 	if _, err := c.Get("http://there/panic"); err == nil {
 		t.Fatal("an aborted handler sent a response")
@@ -155,7 +155,7 @@ func TestHTTPGivenUp(t *testing.T) {
 	cancel()
 	<-ctx.Done()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
-		t.Fatal(err)
+		t.Fatalf("handler of a reset stream: got error %v, want %v", err, context.Canceled)
 	}
 }
 
@@ -217,7 +217,7 @@ func TestHTTPDeadline(t *testing.T) {
 		select {
 		case err := <-ended:
 			if !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("the handler got %v", err)
+				t.Errorf("handler past its deadline: got error %v, want %v", err, context.DeadlineExceeded)
 			}
 			wantIn(t, client.until("reset"), fmt.Sprintf("reset %d CANCEL", id))
 			return

@@ -59,10 +59,10 @@ func TestGracefulStop(t *testing.T) {
 	}
 	<-stopped
 	if _, err := l.Dial(); err == nil {
-		t.Fatal("a stopped server is reached")
+		t.Fatal("Dial succeeded after GracefulStop, want an error")
 	}
 	if err := s.Serve(l); !errors.Is(err, grpc.ErrServerStopped) {
-		t.Fatal(err)
+		t.Fatalf("Serve after GracefulStop: got error %v, want %v", err, grpc.ErrServerStopped)
 	}
 }
 
@@ -82,10 +82,10 @@ func TestStop(t *testing.T) {
 	<-entered
 	s.Stop()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
-		t.Fatal(err)
+		t.Fatalf("handler after Stop: got error %v, want %v", err, context.Canceled)
 	}
 	if err := <-responded; status.Code(err) != codes.Unavailable {
-		t.Fatal(err)
+		t.Fatalf("call in flight during Stop: got error %v, want code Unavailable", err)
 	}
 	s.Stop()
 	s.GracefulStop()
@@ -111,7 +111,8 @@ func TestNoGoroutineStays(t *testing.T) {
 		<-ticker.C
 		if time.Now().After(limit) {
 			buf := make([]byte, 1<<20)
-			t.Fatalf("%d goroutines instead of %d:\n%s", runtime.NumGoroutine(), before, buf[:runtime.Stack(buf, true)])
+			t.Fatalf("got %d goroutines, want %d as before:\n%s",
+				runtime.NumGoroutine(), before, buf[:runtime.Stack(buf, true)])
 		}
 	}
 }
@@ -190,7 +191,7 @@ func TestHandshakeTimeout(t *testing.T) {
 	}
 	defer keepMoving(clk, time.Minute)()
 	if _, err := io.Copy(io.Discard, nc); err != nil && !errors.Is(err, io.ErrClosedPipe) {
-		t.Fatal(err)
+		t.Fatalf("reading from a connection without a handshake: got error %v, want the server to close it", err)
 	}
 }
 

@@ -108,7 +108,7 @@ func TestDeferredCalls(t *testing.T) {
 	}
 	client.until(fmt.Sprintf("headers %d end=true", 2*calls-1))
 	if most.Load() > 3 {
-		t.Fatalf("%d at once", most.Load())
+		t.Fatalf("%d calls ran at once, want at most 3", most.Load())
 	}
 }
 
@@ -250,7 +250,7 @@ func TestOnDrain(t *testing.T) {
 	st.OnDrain(2000, func() { close(drained) })
 	client.until(fmt.Sprintf("data %d", id))
 	if n := st.Queued(); n != 4005 {
-		t.Fatalf("%d bytes queued", n)
+		t.Fatalf("Queued() = %d, want 4005", n)
 	}
 	select {
 	case <-drained:

@@ -52,7 +52,7 @@ func TestWindowAndTurnAreNotHeldWhileWaiting(t *testing.T) {
 	data, end := c.body(id, 1<<18)
 	wantIn(t, end, "grpc-status=0")
 	if !bytes.Equal(data, framed(string(want))) {
-		t.Fatalf("%d bytes came, or others", len(data))
+		t.Fatalf("got %d bytes that differ from the expected message", len(data))
 	}
 	src.onlyOnce(t)
 }

@@ -72,7 +72,7 @@ func next(t *testing.T, sizes chan int) int {
 	case n := <-sizes:
 		return n
 	case <-testContext(t).Done():
-		t.Fatal("nothing is read")
+		t.Fatal("timed out waiting for a read")
 		return 0
 	}
 }

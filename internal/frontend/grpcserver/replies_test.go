@@ -42,7 +42,7 @@ func TestFlushNeverWaits(t *testing.T) {
 	t.Cleanup(func() {
 		s.Stop()
 		if err := <-served; err != nil && !errors.Is(err, grpc.ErrServerStopped) {
-			t.Errorf("Serve: %v", err)
+			t.Errorf("Serve = %v, want nil or ErrServerStopped", err)
 		}
 	})
 	nc, err := net.Dial("tcp", l.Addr().String())
@@ -75,7 +75,7 @@ func TestFlushNeverWaits(t *testing.T) {
 	for i := range messages {
 		msg := got[i*(prefixBytes+size)+prefixBytes:]
 		if n := binary.BigEndian.Uint32(msg); n != uint32(i) {
-			t.Fatalf("message %d stands where %d should", n, i)
+			t.Fatalf("got message %d, want message %d", n, i)
 		}
 	}
 }
@@ -99,7 +99,7 @@ func TestFlushToMany(t *testing.T) {
 	t.Cleanup(func() {
 		s.Stop()
 		if err := <-served; err != nil && !errors.Is(err, grpc.ErrServerStopped) {
-			t.Errorf("Serve: %v", err)
+			t.Errorf("Serve = %v, want nil or ErrServerStopped", err)
 		}
 	})
 	var clients []*rawClient
@@ -138,7 +138,7 @@ func TestFlushToMany(t *testing.T) {
 		}
 		for i := range rounds {
 			if n := binary.BigEndian.Uint32(got[i*(prefixBytes+size)+prefixBytes:]); n != uint32(i) {
-				t.Fatalf("message %d stands where %d should", n, i)
+				t.Fatalf("got message %d, want message %d", n, i)
 			}
 		}
 	}
@@ -188,10 +188,10 @@ func TestNonblockingWriter(t *testing.T) {
 	b := []byte(strings.Repeat("x", 64<<20))
 	first := p.now(b)
 	if first <= 0 || first == len(b) {
-		t.Fatalf("%d of %d bytes", first, len(b))
+		t.Fatalf("the first nonblocking write took %d of %d bytes, want some but not all", first, len(b))
 	}
 	_ = here.Close()
 	if n := p.now(b); n != 0 {
-		t.Errorf("%d bytes to a closed connection", n)
+		t.Errorf("a write to a closed connection took %d bytes, want 0", n)
 	}
 }

@@ -75,10 +75,10 @@ func TestReplyFrom(t *testing.T) {
 		for _, size = range []int{0, 1, chunkBytes - 10, chunkBytes, 2*chunkBytes - 4, 3<<20 + 7} {
 			out := new(bytesValue)
 			if err := cc.Invoke(testContext(t), "/test.Inline/From", value(""), out, options...); err != nil {
-				t.Fatalf("%d bytes: %v", size, err)
+				t.Fatalf("call with a response of %d bytes: %v", size, err)
 			}
 			if got, _ := proto.Marshal(out); !bytes.Equal(got, message) {
-				t.Fatalf("%d bytes: something else came", size)
+				t.Fatalf("the response of %d bytes differs from its source", size)
 			}
 			src.onlyOnce(t)
 		}
@@ -110,11 +110,11 @@ func TestReplyFromBrokenSource(t *testing.T) {
 				want = codes.Unknown // the error of the source
 			}
 			if status.Code(err) != want {
-				t.Fatalf("%s, %d bytes: %v", name, announced, err)
+				t.Fatalf("%s, %d bytes announced: got error %v, want code %v", name, announced, err, want)
 			}
 			src.onlyOnce(t)
 			if err := cc.Invoke(testContext(t), "/test.Inline/Unary", value("x"), new(bytesValue)); err != nil {
-				t.Fatalf("%s: the connection is of no use any more: %v", name, err)
+				t.Fatalf("%s: the next call on the connection failed: %v", name, err)
 			}
 		}
 	}

@@ -52,7 +52,7 @@ func (c *rawClient) body(id uint32, step uint32) (data []byte, end string) {
 	for {
 		f, err := c.fr.ReadFrame()
 		if err != nil {
-			c.t.Fatalf("after %d bytes: %v", len(data), err)
+			c.t.Fatalf("ReadFrame after %d bytes: %v", len(data), err)
 		}
 		switch f := f.(type) {
 		case *http2.DataFrame:
@@ -81,7 +81,7 @@ func TestReplyFromOneByteAtATime(t *testing.T) {
 		data, end := c.body(c.call("/test.Inline/From", ""), 1)
 		wantIn(t, end, "grpc-status=0")
 		if !bytes.Equal(data, framed(string(want))) {
-			t.Fatalf("got %q", data)
+			t.Fatalf("body = %q, want the framed message %q", data, want)
 		}
 		src.onlyOnce(t)
 	}
@@ -103,7 +103,7 @@ func TestReplyFromSlowClient(t *testing.T) {
 	data, end := c.body(id, 1<<18)
 	wantIn(t, end, "grpc-status=0")
 	if !bytes.Equal(data, framed(string(want))) {
-		t.Fatalf("%d bytes came, or others", len(data))
+		t.Fatalf("got %d bytes that differ from the expected message", len(data))
 	}
 }
 
@@ -169,10 +169,10 @@ func replyFromManySlow(t *testing.T, size int) {
 				ended++
 			}
 		case *http2.RSTStreamFrame:
-			t.Fatal(describe(f))
+			t.Fatalf("got frame %s, want no stream to be reset", describe(f))
 		}
 		if ended == calls && bytes != calls*(prefixBytes+size) {
-			t.Errorf("%d bytes came", bytes)
+			t.Errorf("got %d bytes of data, want %d", bytes, calls*(prefixBytes+size))
 		}
 	}
 }
@@ -212,13 +212,13 @@ func TestReplyFromWindowTakenAway(t *testing.T) {
 		seen += c.until("ping ack=true")
 	}
 	if strings.Contains(seen, "data") {
-		t.Fatalf("data without window:\n%s", seen)
+		t.Fatalf("got frames:\n%s\nwant no data while the flow control window is closed", seen)
 	}
 	c.must(c.fr.WriteWindowUpdate(id, 1<<20))
 	data, end := c.body(id, 1<<16)
 	wantIn(t, end, "grpc-status=0")
 	if !bytes.Equal(data, framed(string(want))) {
-		t.Fatalf("%d bytes came, or others", len(data))
+		t.Fatalf("got %d bytes that differ from the expected message", len(data))
 	}
 	src.onlyOnce(t)
 }
@@ -250,7 +250,7 @@ func TestReplyFromBounded(t *testing.T) {
 	}
 	// One chunk may be in the buffers of the connection.
 	if read > maxGranted+chunkBytes {
-		t.Errorf("%d bytes were made", read)
+		t.Errorf("%d bytes were read from the source, want at most %d", read, maxGranted+chunkBytes)
 	}
 }
 
@@ -293,7 +293,7 @@ func TestReplyFromManyAtOnce(t *testing.T) {
 					out,
 				); err != nil ||
 					string(out.Value) != text {
-					t.Errorf("%q: %q, %v", text, out.Value, err)
+					t.Errorf("echo of %q = %q, %v; want the same text", text, out.Value, err)
 				}
 			}
 		})
@@ -373,10 +373,10 @@ func TestSendFrom(t *testing.T) {
 				err = nil
 			}
 			if got != c.good || status.Code(err) != c.code {
-				t.Errorf("%s: %d messages, %v", name, got, err)
+				t.Errorf("%s: got %d messages and error %v, want %d and code %v", name, got, err, c.good, c.code)
 			}
 			if err := cc.Invoke(testContext(t), "/test.Inline/Unary", value("x"), new(bytesValue)); err != nil {
-				t.Fatalf("%s: the connection is of no use any more: %v", name, err)
+				t.Fatalf("%s: the next call on the connection failed: %v", name, err)
 			}
 		}
 	}

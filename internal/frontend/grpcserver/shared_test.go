@@ -63,11 +63,11 @@ func TestSharedKeepsOrder(t *testing.T) {
 		for _, size := range sizes {
 			var got bytesValue
 			if err := client.RecvMsg(&got); err != nil || !bytes.Equal(got.Value, pattern(size)) {
-				t.Fatalf("%d bytes instead of %d, or others: %v", len(got.Value), size, err)
+				t.Fatalf("RecvMsg returned %d bytes, %v; want the pattern of %d bytes", len(got.Value), err, size)
 			}
 		}
 		if own, all := st.Queued(), s.budget.queued.Load(); own != 0 || all != 0 {
-			t.Errorf("%d bytes are queued for the stream, %d for all", own, all)
+			t.Errorf("queued bytes = %d for the stream and %d in total, want 0 and 0", own, all)
 		}
 	}
 }
@@ -80,12 +80,13 @@ func TestSharedIsNotCounted(t *testing.T) {
 	st := <-opened
 	sendShared(t, st, make([]byte, 1<<20))
 	if own, all := st.Queued(), s.budget.queued.Load(); own != prefixBytes+1<<20 || all != prefixBytes {
-		t.Errorf("%d bytes are queued for the stream, %d for all", own, all)
+		t.Errorf("queued bytes = %d for the stream and %d in total, want %d and %d",
+			own, all, prefixBytes+1<<20, prefixBytes)
 	}
 	st.Finish(nil)
 	wantIn(t, client.until("reset"), fmt.Sprint("reset ", id, " INTERNAL_ERROR"))
 	if all := s.budget.queued.Load(); all != 0 {
-		t.Errorf("%d bytes are queued after the reset", all)
+		t.Errorf("queued bytes after the reset = %d, want 0", all)
 	}
 }
 
@@ -104,7 +105,8 @@ func TestUnreadStreamsAreReset(t *testing.T) {
 	}
 	wantIn(t, client.until("reset"), "reset 9 INTERNAL_ERROR")
 	if all := s.budget.queued.Load(); all > 4*limit || !last.IsBacklogged() {
-		t.Errorf("%d bytes are queued; backlog: %v", all, last.IsBacklogged())
+		t.Errorf("got %d queued bytes and IsBacklogged() = %v, want at most %d and true",
+			all, last.IsBacklogged(), 4*limit)
 	}
 }
 

@@ -94,7 +94,8 @@ func TestBidi(t *testing.T) {
 				t.Fatal(err)
 			}
 			if string(got.Value) != string(sent.Value) {
-				t.Fatalf("%s: sent %d bytes, got %d", method, len(sent.Value), len(got.Value))
+				t.Fatalf("%s: sent %d bytes and got %d different bytes, want an echo",
+					method, len(sent.Value), len(got.Value))
 			}
 		}
 		if err := cs.CloseSend(); err != nil {
@@ -141,14 +142,14 @@ func TestStreamsEndWithTheirStatus(t *testing.T) {
 	cc := dial(t, listen(t, s))
 	cs := open(t, cc, testContext(t), "/test.Inline/Refuse")
 	if _, err := collect(cs); status.Convert(err).Message() != "not now" {
-		t.Fatal(err)
+		t.Fatalf("rejected stream: got error %v, want the message \"not now\"", err)
 	}
 	cs = open(t, cc, testContext(t), "/test.Echo/Bidi")
 	if err := cs.SendMsg(value("fail because")); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := collect(cs); status.Convert(err).Message() != "because" {
-		t.Fatal(err)
+		t.Fatalf("failed stream: got error %v, want the message \"because\"", err)
 	}
 }
 
@@ -169,11 +170,11 @@ func TestStreamDone(t *testing.T) {
 	served := h.s.Context()
 	cancel()
 	if err := <-h.done; !errors.Is(err, context.Canceled) {
-		t.Fatal(err)
+		t.Fatalf("Done after the client canceled: got error %v, want %v", err, context.Canceled)
 	}
 	<-served.Done()
 	if err := h.s.Send(nil); err == nil {
-		t.Fatal("sent on a stream that is over")
+		t.Fatal("Send on a finished stream succeeded, want an error")
 	}
 
 	cs := open(t, cc, testContext(t), "/test.Inline/Told")
@@ -189,7 +190,7 @@ func TestStreamDone(t *testing.T) {
 	h = <-handlers
 	_ = cc.Close()
 	if err := <-h.done; !errors.Is(err, context.Canceled) {
-		t.Fatal(err)
+		t.Fatalf("Done after the connection closed: got error %v, want %v", err, context.Canceled)
 	}
 	if len(h.done) > 0 {
 		t.Fatal("Done was called twice")
@@ -202,7 +203,7 @@ func TestGzip(t *testing.T) {
 	for _, method := range unaryMethods {
 		out := new(bytesValue)
 		if err := cc.Invoke(testContext(t), method, in, out, grpc.UseCompressor(gzip.Name)); err != nil {
-			t.Fatalf("%s: %v", method, err)
+			t.Fatalf("%s with gzip: %v", method, err)
 		}
 		if string(out.Value) != string(in.Value) {
 			t.Fatalf("%s: the %d echoed bytes differ from the request", method, len(out.Value))
@@ -264,7 +265,8 @@ func TestStreamsThatHaveNoTime(t *testing.T) {
 	_ = client.nc.Close()
 	s.Stop()
 	if opened.Load() != done.Load() {
-		t.Fatalf("%d streams were opened, %d are done", opened.Load(), done.Load())
+		t.Fatalf("%d streams were opened and Done was called %d times, want one call for each",
+			opened.Load(), done.Load())
 	}
 }
 

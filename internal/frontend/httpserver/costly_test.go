@@ -38,7 +38,8 @@ func TestUnreadPages(t *testing.T) {
 			other.RemoteAddr = "127.0.0.1:1"
 			h.ServeHTTP(w, other)
 			if w.Code != http.StatusOK || w.Body.Len() == 0 {
-				t.Errorf("%s, another connection: %d", path, w.Code)
+				t.Errorf("GET %s on another connection: got status %d and %d bytes, want 200 and a body",
+					path, w.Code, w.Body.Len())
 			}
 			close(gone)
 			if code := <-oneMore; code != http.StatusOK {

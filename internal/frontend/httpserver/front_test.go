@@ -66,10 +66,10 @@ func within(t *testing.T) context.Context {
 func shutdown(t *testing.T, f *Front) {
 	t.Helper()
 	if err := f.Shutdown(within(t)); err != nil {
-		t.Errorf("shutdown: %v", err)
+		t.Errorf("Shutdown = %v, want nil", err)
 	}
 	if f.Err() != nil {
-		t.Errorf("after shutdown: %v", f.Err())
+		t.Errorf("Err() after Shutdown = %v, want nil", f.Err())
 	}
 }
 
@@ -110,7 +110,7 @@ func checkGRPC(t *testing.T, target string) {
 	defer conn.Close()
 	resp, err := healthpb.NewHealthClient(conn).Check(within(t), &healthpb.HealthCheckRequest{})
 	if err != nil || resp.GetStatus() != healthpb.HealthCheckResponse_SERVING {
-		t.Errorf("grpc: %v %v", resp, err)
+		t.Errorf("gRPC health check = %v, %v; want SERVING", resp, err)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestBothProtocolsOnOnePort(t *testing.T) {
 	c := dial(t, f)
 	for _, path := range []string{"/a", "/b"} { // kept alive
 		if got := fetch(t, c, path); got != "hello "+path {
-			t.Errorf("unexpected response body %q", got)
+			t.Errorf("response body = %q, want %q", got, "hello "+path)
 		}
 	}
 	// Upgrading to h2c is not supported, so the response is HTTP/1.1.
@@ -184,16 +184,16 @@ func TestHalfOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := fetch(t, dial(t, f), "/x"); got != "hello /x" {
-		t.Errorf("unexpected response body %q", got)
+		t.Errorf("response body = %q, want \"hello /x\"", got)
 	}
 	for _, c := range []net.Conn{silent, stalled} {
 		if n, err := c.Read(make([]byte, 1)); err == nil {
-			t.Errorf("got %d bytes instead of the end", n)
+			t.Errorf("Read returned %d bytes, want the connection to be closed", n)
 		}
 	}
 	f.mu.Lock()
 	if n := len(f.mu.unknown); n != 0 {
-		t.Errorf("%d connections held", n)
+		t.Errorf("%d unclassified connections are still held, want 0", n)
 	}
 	f.mu.Unlock()
 	srv.Stop()
@@ -210,7 +210,7 @@ func TestSlowHeaders(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := io.Copy(io.Discard, c); err != nil && !errors.Is(err, syscall.ECONNRESET) {
-		t.Error(err)
+		t.Errorf("reading after incomplete headers: got error %v, want the server to close the connection", err)
 	}
 	shutdown(t, f)
 }
@@ -230,15 +230,15 @@ func TestShutdownEndsHalfOpen(t *testing.T) {
 	select {
 	case <-f.Done():
 	default:
-		t.Error("not done")
+		t.Error("Done is not closed after Shutdown")
 	}
 	for _, c := range conns {
 		if _, err := c.Read(make([]byte, 1)); err == nil {
-			t.Error("still open")
+			t.Error("a connection is still open after Shutdown")
 		}
 	}
 	if _, err := net.Dial("tcp", f.Addr().String()); err == nil {
-		t.Error("still listening")
+		t.Error("Dial succeeded after Shutdown, want an error")
 	}
 	shutdown(t, f) // a second call is harmless
 }
@@ -273,11 +273,11 @@ func TestConnectionLimit(t *testing.T) {
 	first, second := dial(t, f), dial(t, f)
 	fetch(t, first, "/")
 	if n := l.count(); n != 1 {
-		t.Errorf("%d accepted", n)
+		t.Errorf("%d connections were accepted, want 1", n)
 	}
 	_ = first.Close()
 	if got := fetch(t, second, "/2"); got != "hello /2" {
-		t.Errorf("unexpected response body %q", got)
+		t.Errorf("response body = %q, want \"hello /2\"", got)
 	}
 	shutdown(t, f)
 }
@@ -285,7 +285,7 @@ func TestConnectionLimit(t *testing.T) {
 func TestOneProtocolOnly(t *testing.T) {
 	f := Serve(listen(t), frontConfig(nil))
 	if got := fetch(t, dial(t, f), "/m"); got != "hello /m" {
-		t.Errorf("unexpected response body %q", got)
+		t.Errorf("response body = %q, want \"hello /m\"", got)
 	}
 	shutdown(t, f)
 
@@ -317,13 +317,13 @@ func TestAcceptFails(t *testing.T) {
 	f := Serve(l, cfg)
 	clk.BlockUntil(1) // the accept loop backs off before it retries
 	if f.Err() != nil {
-		t.Errorf("gave up: %v", f.Err())
+		t.Errorf("Err() during the accept backoff = %v, want nil", f.Err())
 	}
 	clk.Advance(time.Second)
 	select {
 	case <-f.Done():
 	case <-within(t).Done():
-		t.Fatal("serves on")
+		t.Fatal("timed out waiting for the front to stop after Accept failed")
 	}
 	if !errors.Is(f.Err(), broken) {
 		t.Errorf("Err() = %v, want %v", f.Err(), broken)
@@ -346,12 +346,12 @@ func TestUnixSocket(t *testing.T) {
 	f := Serve(l, frontConfig(srv))
 	checkGRPC(t, "unix:"+path)
 	if got := fetch(t, dial(t, f), "/s"); got != "hello /s" {
-		t.Errorf("unexpected response body %q", got)
+		t.Errorf("response body = %q, want \"hello /s\"", got)
 	}
 	srv.GracefulStop()
 	shutdown(t, f)
 	if _, err := Listen(t.Context(), "unix", filepath.Join(path, "no", "dir"), ListenOptions{FS: vfs.OS{}}); err == nil {
-		t.Error("bound a socket nowhere")
+		t.Error("Listen in a missing directory succeeded, want an error")
 	}
 	file := filepath.Join(t.TempDir(), "precious")
 	if err := os.WriteFile(file, []byte("x"), 0o600); err != nil {
@@ -364,7 +364,7 @@ func TestUnixSocket(t *testing.T) {
 		ListenOptions{FS: vfs.OS{}},
 	); err == nil ||
 		!strings.Contains(err.Error(), "is not a socket") {
-		t.Errorf("where a file is: %v", err)
+		t.Errorf("Listen on a regular file: got error %v, want \"is not a socket\"", err)
 	}
 	if _, err := os.Stat(file); err != nil {
 		t.Error(err)
@@ -410,7 +410,7 @@ func FuzzClassify(f *testing.F) {
 			want = protocolUnknown
 		}
 		if got != want {
-			t.Errorf("%q: %v, want %v", data, got, want)
+			t.Errorf("classification of %q = %v, want %v", data, got, want)
 		}
 	})
 }

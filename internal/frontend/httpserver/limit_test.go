@@ -47,14 +47,14 @@ func TestEvictIdle(t *testing.T) {
 		t.Error("the idle connection is still open")
 	}
 	if got := fetch(t, newest, "/3"); got != "hello /3" {
-		t.Errorf("unexpected response body %q", got)
+		t.Errorf("response body = %q, want \"hello /3\"", got)
 	}
 	if got := fetch(t, served, "/4"); got != "hello /4" {
-		t.Errorf("unexpected response body %q", got)
+		t.Errorf("response body = %q, want \"hello /4\"", got)
 	}
 	close(goOn)
 	if got := <-response; got != "hello /long" {
-		t.Errorf("unexpected response body %q", got)
+		t.Errorf("response body = %q, want \"hello /long\"", got)
 	}
 }
 
@@ -70,11 +70,11 @@ func TestSharedLimit(t *testing.T) {
 	g := Serve(conns.Limit(two), frontConfig(nil))
 	third := dial(t, g)
 	if n := two.count(); n != 0 {
-		t.Errorf("%d accepted", n)
+		t.Errorf("the second listener accepted %d connections at the shared limit, want 0", n)
 	}
 	_, _ = first.Close(), second.Close()
 	if got := fetch(t, third, "/3"); got != "hello /3" {
-		t.Errorf("unexpected response body %q", got)
+		t.Errorf("response body = %q, want \"hello /3\"", got)
 	}
 	shutdown(t, f)
 	shutdown(t, g)
@@ -96,13 +96,13 @@ func TestGRPCStays(t *testing.T) {
 	clk.BlockUntil(1)
 	clk.Advance(minIdle)
 	if got := fetch(t, newest, "/"); got != "hello /" {
-		t.Errorf("unexpected response body %q", got)
+		t.Errorf("response body = %q, want \"hello /\"", got)
 	}
 	if _, err := silent.Read(make([]byte, 1)); err == nil {
 		t.Error("the idle connection is still open")
 	}
 	if _, err := speaks.Read(make([]byte, 1)); err != nil {
-		t.Errorf("the one that speaks gRPC: %v", err)
+		t.Errorf("reading from the gRPC connection: got error %v, want it to stay open", err)
 	}
 	srv.Stop()
 	shutdown(t, f)
@@ -115,7 +115,7 @@ func TestClosedDuringRequest(t *testing.T) {
 	conn, other := net.Pipe()
 	defer other.Close()
 	if !c.acquire(nil) {
-		t.Fatal("no place")
+		t.Fatal("acquire = false, want true")
 	}
 	l := c.hold(conn)
 	l.request(1)
@@ -124,7 +124,7 @@ func TestClosedDuringRequest(t *testing.T) {
 	}
 	l.request(-1)
 	if n := c.mu.idle.Len(); n != 0 || c.mu.open != 0 {
-		t.Errorf("%d to make way, %d open", n, c.mu.open)
+		t.Errorf("got %d idle and %d open connections, want none", n, c.mu.open)
 	}
 }
 

@@ -111,14 +111,14 @@ func TestHealth(t *testing.T) {
 		c, results, _ := testConfig(&row.m)
 		w := get(NewClientHandler(c), "GET", row.target)
 		if w.Code != row.code || w.Body.String() != row.body {
-			t.Errorf("%s: %d %q, want %d %q", row.name, w.Code, w.Body, row.code, row.body)
+			t.Errorf("%s: got %d %q, want %d %q", row.name, w.Code, w.Body, row.code, row.body)
 		}
 		if ct := w.Header().Get("Content-Type"); ct != "text/plain; charset=utf-8" {
 			t.Errorf("%s: Content-Type = %q, want plain text", row.name, ct)
 		}
 		if want := map[bool]string{true: "+health", false: "-health"}[row.code == 200]; len(results.lines) != 1 ||
 			results.lines[0] != want {
-			t.Errorf("%s: counted %v", row.name, results.lines)
+			t.Errorf("%s: counted results %v, want only %q", row.name, results.lines, want)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func TestProbes(t *testing.T) {
 		for _, h := range []http.Handler{NewClientHandler(c), NewMetricsHandler(c)} {
 			w := get(h, "GET", row.target)
 			if w.Code != row.code || w.Body.String() != row.body {
-				t.Errorf("%s: %d %q, want %d %q", row.target, w.Code, w.Body, row.code, row.body)
+				t.Errorf("GET %s = %d %q, want %d %q", row.target, w.Code, w.Body, row.code, row.body)
 			}
 			if ct, ns := w.Header().Get(
 				"Content-Type",
@@ -187,14 +187,15 @@ func TestProbes(t *testing.T) {
 				"X-Content-Type-Options",
 			); ct != "text/plain; charset=utf-8" ||
 				ns != "nosniff" {
-				t.Errorf("%s: %s %s", row.target, ct, ns)
+				t.Errorf("GET %s: got Content-Type %q and X-Content-Type-Options %q, want plain text and nosniff",
+					row.target, ct, ns)
 			}
 		}
 		if row.code == 503 && logs.FilterMessage("Health check error").FilterLevelExact(zap.ErrorLevel).Len() != 2 {
-			t.Errorf("%s: %v", row.target, logs.All())
+			t.Errorf("GET %s: log = %v, want 2 health check errors", row.target, logs.All())
 		}
 		if strings.Contains(row.target, "nope&") && logs.FilterMessage("some health checks cannot be excluded").Len() != 2 {
-			t.Errorf("%s: %v", row.target, logs.All())
+			t.Errorf("GET %s: log = %v, want 2 lines about checks that cannot be excluded", row.target, logs.All())
 		}
 	}
 }
@@ -226,7 +227,7 @@ func TestOtherPages(t *testing.T) {
 	w := get(h, "GET", "/version")
 	if w.Body.String() != `{"etcdserver":"3.7.1","etcdcluster":"not_decided","storage":"unknown"}` ||
 		w.Header().Get("Content-Type") != "application/json" {
-		t.Errorf("%q %v", w.Body, w.Header())
+		t.Errorf("GET /version = %q with header %v, want JSON with an undecided cluster version", w.Body, w.Header())
 	}
 	m.cluster, m.storage = "3.7.0", "3.7.0"
 	if w := get(
@@ -235,7 +236,8 @@ func TestOtherPages(t *testing.T) {
 		"/version",
 	); w.Body.String() != `{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}` ||
 		w.Header().Get("X-Keelson-Version") == "" {
-		t.Errorf("%q %v", w.Body, w.Header())
+		t.Errorf("GET /version = %q with header %v, want cluster and storage version 3.7.0, and X-Keelson-Version",
+			w.Body, w.Header())
 	}
 	w = get(h, "GET", "/debug/vars")
 	var vars map[string]json.RawMessage
@@ -244,10 +246,11 @@ func TestOtherPages(t *testing.T) {
 		&vars,
 	); err != nil || len(vars["memstats"]) < 100 ||
 		string(vars["cmdline"]) != `["etcd"]` {
-		t.Errorf("%v %q", err, w.Body)
+		t.Errorf("GET /debug/vars = %q (decoding error: %v), want memstats and the command line [\"etcd\"]",
+			w.Body, err)
 	}
 	if get(h, "GET", "/metrics").Body.String() != "metrics" {
-		t.Error("metrics")
+		t.Error("GET /metrics did not return the metrics handler's response")
 	}
 	for _, path := range []string{"/", "/v2/keys", "/v3/kv/range", "/debug/pprof/", "/members", "/debug/requests"} {
 		if w := get(h, "GET", path); w.Code != 404 || w.Body.String() != "404 page not found\n" {
@@ -261,21 +264,21 @@ func TestOtherPages(t *testing.T) {
 		"/debug/pprof/goroutine?debug=1",
 	); w.Code != 200 ||
 		!strings.Contains(w.Body.String(), "goroutine profile") {
-		t.Errorf("pprof: %d", w.Code)
+		t.Errorf("GET /debug/pprof/goroutine: got status %d, want 200 and a goroutine profile", w.Code)
 	}
 	if w := get(NewClientHandler(c), "GET", "/debug/pprof/cmdline"); w.Body.String() != "etcd" {
-		t.Errorf("the command line is not the one that may be shown: %q", w.Body)
+		t.Errorf("GET /debug/pprof/cmdline = %q, want \"etcd\"", w.Body)
 	}
 	c.Traces = true
 	for _, path := range []string{"/debug/requests", "/debug/events"} {
 		if w := get(NewClientHandler(c), "GET", path); w.Code != 200 || !strings.Contains(w.Body.String(), "<html>") {
-			t.Errorf("%s: %d %.100q", path, w.Code, w.Body)
+			t.Errorf("GET %s = %d %.100q, want 200 and HTML", path, w.Code, w.Body)
 		}
 	}
 	metrics := NewMetricsHandler(c)
 	for _, path := range []string{"/version", "/debug/vars", "/debug/pprof/", "/debug/requests"} {
 		if w := get(metrics, "GET", path); w.Code != 404 {
-			t.Errorf("metrics listener serves %s", path)
+			t.Errorf("GET %s on the metrics listener: got status %d, want 404", path, w.Code)
 		}
 	}
 }
@@ -287,16 +290,17 @@ func TestAccess(t *testing.T) {
 	w := get(h, "GET", "http://evil:2379/health")
 	if w.Code != 421 || !strings.Contains(w.Body.String(), "--host-whitelist") ||
 		!strings.Contains(w.Body.String(), "CVE-2018-5702") {
-		t.Errorf("%d %q", w.Code, w.Body)
+		t.Errorf("request for an unlisted host = %d %q, want 421 with a mention of --host-whitelist and the CVE",
+			w.Code, w.Body)
 	}
 	if logs.FilterMessage("rejecting HTTP request to prevent DNS rebinding attacks").Len() != 1 {
 		t.Errorf("log = %v, want one line about DNS rebinding", logs.All())
 	}
 	if w := get(h, "GET", "https://evil/health"); w.Code != 200 {
-		t.Errorf("TLS: %d", w.Code)
+		t.Errorf("request for an unlisted host over TLS: got status %d, want 200", w.Code)
 	}
 	if w := get(NewMetricsHandler(c), "GET", "http://evil/health"); w.Code != 200 {
-		t.Errorf("metrics: %d", w.Code)
+		t.Errorf("request for an unlisted host on the metrics listener: got status %d, want 200", w.Code)
 	}
 	for _, row := range []struct{ method, origin, want string }{
 		{"GET", "https://a.example:443", "https://a.example:443"},
@@ -308,7 +312,8 @@ func TestAccess(t *testing.T) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		if w.Code != 200 || w.Header().Get("Access-Control-Allow-Origin") != row.want {
-			t.Errorf("%+v: %d %v", row, w.Code, w.Header())
+			t.Errorf("%+v: got status %d and header %v, want 200 and Access-Control-Allow-Origin %q",
+				row, w.Code, w.Header(), row.want)
 		}
 		if row.method == "OPTIONS" && w.Body.Len() != 0 {
 			t.Errorf("OPTIONS returned the body %q, want none", w.Body)

@@ -114,11 +114,11 @@ func TestOnePortForEverything(t *testing.T) {
 		{credentials.NewTLS(f.tls("h2", "http/1.1")), "through HTTP tls=true h2=true"},
 	} {
 		if got := f.check(t, row.creds); got != row.want {
-			t.Errorf("%s, want %s", got, row.want)
+			t.Errorf("gRPC call was served as %q, want %q", got, row.want)
 		}
 	}
 	if got := fetch(t, dial(t, f.Front), "/plain"); !strings.Contains(got, "hello /plain") {
-		t.Error(got)
+		t.Errorf("response without TLS = %q, want it to contain \"hello /plain\"", got)
 	}
 	for _, h2 := range []bool{false, true} {
 		tr := &http.Transport{TLSClientConfig: f.client.Clone(), ForceAttemptHTTP2: h2}
@@ -130,7 +130,8 @@ func TestOnePortForEverything(t *testing.T) {
 		r.Body.Close()
 		tr.CloseIdleConnections()
 		if string(body) != "hello /x" || (r.ProtoMajor == 2) != h2 || r.Header.Get("Access-Control-Allow-Origin") != "*" {
-			t.Errorf("h2=%t: %s %s %v", h2, r.Proto, body, r.Header)
+			t.Errorf("h2=%t: got %s, body %q and header %v; want that protocol, \"hello /x\" and CORS for all",
+				h2, r.Proto, body, r.Header)
 		}
 	}
 }
@@ -138,7 +139,7 @@ func TestOnePortForEverything(t *testing.T) {
 func TestOnlyTLS(t *testing.T) {
 	f := newSecureFront(t, func(c *FrontConfig) { c.Secure.Only = true })
 	if got := f.check(t, credentials.NewTLS(f.tls())); got != "native tls=true h2=true" {
-		t.Error(got)
+		t.Errorf("gRPC call was served as %q, want \"native tls=true h2=true\"", got)
 	}
 	c := dial(t, f.Front)
 	if _, err := io.WriteString(c, "GET / HTTP/1.1\r\n\r\n"); err != nil {
@@ -146,7 +147,7 @@ func TestOnlyTLS(t *testing.T) {
 	}
 	r := <-f.rejected
 	if r.from != c.LocalAddr().String() || r.err.Error() != "tls: first record does not look like a TLS handshake" {
-		t.Errorf("%v, from %v", r, c.LocalAddr())
+		t.Errorf("rejection = %v, want a TLS record error from %v", r, c.LocalAddr())
 	}
 }
 
@@ -156,14 +157,14 @@ func TestGarbageOnMixedPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := <-f.rejected; !strings.HasPrefix(r.err.Error(), "tls: first record does not look like") {
-		t.Errorf("the connection was rejected with an unexpected error: %v", r.err)
+		t.Errorf("rejection error = %v, want \"tls: first record does not look like ...\"", r.err)
 	}
 }
 
 func TestOnlyGRPCWithTLS(t *testing.T) {
 	f := newSecureFront(t, func(c *FrontConfig) { c.HTTP = nil })
 	if got := f.check(t, credentials.NewTLS(f.tls("h2", "http/1.1"))); got != "native tls=true h2=true" {
-		t.Error(got)
+		t.Errorf("gRPC call was served as %q, want \"native tls=true h2=true\"", got)
 	}
 	c, err := tls.Dial("tcp", f.Addr().String(), f.tls("http/1.1"))
 	if err != nil {
@@ -171,7 +172,7 @@ func TestOnlyGRPCWithTLS(t *testing.T) {
 	}
 	defer c.Close()
 	if r := <-f.rejected; !errors.Is(r.err, errNoH2) {
-		t.Errorf("the connection was rejected with an unexpected error: %v", r.err)
+		t.Errorf("rejected connection: got error %v, want %v", r.err, errNoH2)
 	}
 }
 
@@ -185,7 +186,7 @@ func TestOnlyHTTPWithTLS(t *testing.T) {
 	defer tr.CloseIdleConnections()
 	defer r.Body.Close()
 	if r.ProtoMajor != 2 {
-		t.Error(r.Proto)
+		t.Errorf("protocol = %s, want HTTP/2", r.Proto)
 	}
 }
 
@@ -205,10 +206,10 @@ func TestCheckAfterHandshake(t *testing.T) {
 	}
 	defer c.Close()
 	if _, err := c.Read(make([]byte, 1)); err == nil {
-		t.Error("the connection is open")
+		t.Error("Read succeeded, want the rejected connection to be closed")
 	}
 	if r := <-f.rejected; !errors.Is(r.err, no) {
-		t.Errorf("the connection was rejected with an unexpected error: %v", r.err)
+		t.Errorf("rejected connection: got error %v, want %v", r.err, no)
 	}
 }
 
@@ -220,7 +221,7 @@ func TestHandshakeThatStalls(t *testing.T) {
 	}
 	var late net.Error
 	if r := <-f.rejected; !errors.As(r.err, &late) || !late.Timeout() {
-		t.Errorf("the connection was rejected with an unexpected error: %v", r.err)
+		t.Errorf("rejection error = %v, want a timeout", r.err)
 	}
 }
 
@@ -248,7 +249,7 @@ func TestShutdownDuringHandshake(t *testing.T) {
 	shutdown(t, f.Front)
 	select {
 	case r := <-f.rejected:
-		t.Errorf("logged: %v", r)
+		t.Errorf("got rejection %v, want none during shutdown", r)
 	default:
 	}
 }

@@ -21,12 +21,12 @@ func (h *halfConn) CloseWrite() error {
 func TestSniffedCloseWrite(t *testing.T) {
 	half := &halfConn{}
 	if err := (&sniffed{Conn: half}).CloseWrite(); err != nil || half.closed != 1 {
-		t.Errorf("%v, closed %d times", err, half.closed)
+		t.Errorf("CloseWrite = %v and reached the connection %d times, want nil and once", err, half.closed)
 	}
 	here, there := net.Pipe()
 	defer here.Close()
 	defer there.Close()
 	if err := (&sniffed{Conn: here}).CloseWrite(); !errors.Is(err, errors.ErrUnsupported) {
-		t.Errorf("a pipe has no halves, but: %v", err)
+		t.Errorf("CloseWrite on a pipe: got error %v, want %v", err, errors.ErrUnsupported)
 	}
 }

@@ -33,7 +33,7 @@ func TestStalledBody(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := <-result; !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatalf("the read of a stalled body ended with %v", err)
+		t.Fatalf("read of a stalled body: got error %v, want %v", err, os.ErrDeadlineExceeded)
 	}
 }
 
@@ -60,7 +60,7 @@ func TestStalledReader(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := <-result; !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatalf("the write to a stalled reader ended with %v", err)
+		t.Fatalf("write to a stalled reader: got error %v, want %v", err, os.ErrDeadlineExceeded)
 	}
 }
 

@@ -26,7 +26,7 @@ func TestClientsApart(t *testing.T) {
 		}()
 	}
 	if resp, body := post(t, url+"/v3/kv/range", "{}"); resp.StatusCode != 200 {
-		t.Errorf("%s %s while others watch", resp.Status, body)
+		t.Errorf("range while other clients watch = %s %q, want 200", resp.Status, body)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestAddressesOfClients(t *testing.T) {
 		seen[far.RemoteAddr()] = true
 	}
 	if len(seen) != 3 {
-		t.Errorf("3 connections have %d addresses", len(seen))
+		t.Errorf("3 connections have %d distinct addresses, want 3", len(seen))
 	}
 }
 
@@ -78,10 +78,10 @@ func TestConnections(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.WithValue(t.Context(), bodyKey{}, &body{from: first}))
 	cancel()
 	if err := (calls{}).Invoke(ctx, "/etcdserverpb.KV/Range", nil, nil); err == nil {
-		t.Error("a call that was given up succeeds")
+		t.Error("Invoke of an abandoned call succeeded, want an error")
 	}
 	g.clients.give(first)
 	if take(new(peer.Peer)) == first {
-		t.Error("a connection on which a call was given up is used again")
+		t.Error("the connection of an abandoned call was reused")
 	}
 }

@@ -50,10 +50,10 @@ func TestUnary(t *testing.T) {
 	} {
 		resp, body := post(t, url+"/v3/kv/range", row.body)
 		if resp.StatusCode != row.code || body != row.want {
-			t.Errorf("%.60s: %d %q, want %d %q", row.body, resp.StatusCode, body, row.code, row.want)
+			t.Errorf("POST %.60s = %d %q, want %d %q", row.body, resp.StatusCode, body, row.code, row.want)
 		}
 		if www := resp.Header.Get("WWW-Authenticate"); row.code == 401 && www != "etcdserver: invalid auth token" {
-			t.Errorf("WWW-Authenticate: %q", www)
+			t.Errorf("WWW-Authenticate = %q, want the invalid token error", www)
 		}
 	}
 	<-f.metadata
@@ -77,7 +77,8 @@ func TestOperations(t *testing.T) {
 	} {
 		resp, body := post(t, url+"/keelson/v1/"+row.method, "{}", row.token)
 		if resp.StatusCode != row.code || body != row.want {
-			t.Errorf("%s, %s: %d %q, want %d %q", row.method, row.token, resp.StatusCode, body, row.code, row.want)
+			t.Errorf("%s with token %q = %d %q, want %d %q",
+				row.method, row.token, resp.StatusCode, body, row.code, row.want)
 		}
 	}
 }
@@ -115,7 +116,8 @@ func TestRecipeFiles(t *testing.T) {
 		for i := range d.Messages().Len() {
 			for m, n := d.Messages().Get(i), 0; n < m.Fields().Len(); n++ {
 				if f := m.Fields().Get(n); int(f.Number()) != n+1 || f.HasPresence() != (f.Kind() == protoreflect.MessageKind) {
-					t.Errorf("%s: number %d, presence %v", f.FullName(), f.Number(), f.HasPresence())
+					t.Errorf("%s: got number %d and presence %v, want %d and presence only for messages",
+						f.FullName(), f.Number(), f.HasPresence(), n+1)
 				}
 			}
 		}
@@ -148,6 +150,6 @@ func TestCloseEndsStreams(t *testing.T) {
 		nil,
 	); resp == nil ||
 		resp.StatusCode != 503 {
-		t.Errorf("a closed gateway upgrades: %v, %v", resp, err)
+		t.Errorf("WebSocket upgrade on a closed gateway = %v, %v; want status 503", resp, err)
 	}
 }

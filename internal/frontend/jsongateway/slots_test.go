@@ -72,7 +72,8 @@ func TestStalledRequestHoldsNoSlot(t *testing.T) {
 		}
 		_ = client.Close()
 		if err := <-ended; err == nil || len(m.slots.large) != 0 {
-			t.Errorf("a request that was cut off: %v, %d slots are taken", err, len(m.slots.large))
+			t.Errorf("truncated request: got error %v with %d slots taken, want an error and no slots taken",
+				err, len(m.slots.large))
 		}
 	})
 }

@@ -18,7 +18,7 @@ func TestSocketWatch(t *testing.T) {
 	f, _, url := newTestGateway(t)
 	c, resp := openSocket(t, url, "/v3/watch", http.Header{"Sec-Websocket-Protocol": {"Bearer, tok"}})
 	if got := resp.Header.Get("Sec-Websocket-Protocol"); got != "Bearer" {
-		t.Errorf("protocol %q", got)
+		t.Errorf("Sec-Websocket-Protocol = %q, want \"Bearer\"", got)
 	}
 	var pong string
 	c.SetPongHandler(func(s string) error { pong = s; return nil })
@@ -31,10 +31,10 @@ func TestSocketWatch(t *testing.T) {
 	kind, payload, err := c.ReadMessage()
 	if err != nil || kind != websocket.TextMessage ||
 		strings.ReplaceAll(string(payload), " ", "") != `{"result":{"watch_id":"7","created":true}}` {
-		t.Errorf("after a request: %x %q, %v", kind, payload, err)
+		t.Errorf("ReadMessage = type %x, %q, %v; want a text message that watch 7 was created", kind, payload, err)
 	}
 	if pong != "hello" {
-		t.Errorf("after a ping: %q", pong)
+		t.Errorf("pong = %q, want \"hello\"", pong)
 	}
 	if err := c.WriteControl(
 		websocket.CloseMessage,
@@ -44,10 +44,10 @@ func TestSocketWatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
-		t.Errorf("after goodbye: %v", err)
+		t.Errorf("ReadMessage after a close frame: got error %v, want a normal closure", err)
 	}
 	if err := <-f.ended; err == nil {
-		t.Error("the call continues without its client")
+		t.Error("the call ended without an error after its client left, want an error")
 	}
 }
 
@@ -59,11 +59,12 @@ func TestSocketLongResponse(t *testing.T) {
 	const size = 3 * pieceBytes
 	write(t, c, frame(final|websocket.TextMessage, fmt.Sprintf(`{"create_request":{"start_revision":%d}}`, size)))
 	if _, payload, err := c.ReadMessage(); err != nil || strings.Count(string(payload), "r") < size {
-		t.Errorf("%d bytes, %v", len(payload), err)
+		t.Errorf("ReadMessage returned %d bytes, %v; want the whole response of more than %d bytes",
+			len(payload), err, size)
 	}
 	write(t, c, frame(final|websocket.TextMessage, `{"cancel_request":{}}`))
 	if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
-		t.Errorf("after the response: %v", err)
+		t.Errorf("ReadMessage after the response: got error %v, want a normal closure", err)
 	}
 }
 
@@ -132,7 +133,7 @@ func TestSocketBounds(t *testing.T) {
 	// Send only the frame header, because input that is unread when the server closes would reset the connection.
 	write(t, c, frame(final|continued, half)[:8])
 	if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseMessageTooBig) {
-		t.Errorf("two frames that are too long together: %v", err)
+		t.Errorf("two frames that together exceed the limit: got error %v, want CloseMessageTooBig", err)
 	}
 }
 
@@ -176,11 +177,12 @@ func TestInnerRequest(t *testing.T) {
 			t.Errorf("%q gives Authorization %q, want %q", offered, got, want)
 		}
 		if inner.Method != http.MethodPost || inner.Header.Get("Origin") != "o" || inner.Header.Get("X-Other") != "" {
-			t.Errorf("inner request %s %v", inner.Method, inner.Header)
+			t.Errorf("inner request = %s with header %v, want POST with Origin and without X-Other",
+				inner.Method, inner.Header)
 		}
 	}
 	r.AddCookie(&http.Cookie{Name: "token", Value: "c"})
 	if got := innerRequest(t.Context(), r, http.NoBody).Header.Get("Authorization"); got != "Bearer c" {
-		t.Errorf("with a cookie Authorization is %q", got)
+		t.Errorf("Authorization from a cookie = %q, want \"Bearer c\"", got)
 	}
 }

@@ -56,7 +56,7 @@ func TestStreamWaitsForMemory(t *testing.T) {
 	awaitPool(t, huge, "the message waits", func() bool { return huge.waiting == 1 })
 	held.release()
 	if got := <-line; !strings.Contains(got, `"created":true`) {
-		t.Errorf("got %s", got)
+		t.Errorf("first line = %q, want a response that the watch was created", got)
 	}
 	fill(t, huge) // nothing has leaked
 }

@@ -42,7 +42,8 @@ func TestLikeKubectl(t *testing.T) {
 				o.YAML(),
 			); !bytes.Equal(got, want) || o.Encoding != encoding || o.SecretHidden ||
 				o.ManagedFields+o.UnknownFields > 0 {
-				t.Errorf("%s as %s: %+v\n%s", name, encoding, o, got)
+				t.Errorf("Decode(%s as %s) = %+v with YAML\n%s\nwant nothing omitted and YAML\n%s",
+					name, encoding, o, got, want)
 			}
 		}
 	}
@@ -64,7 +65,7 @@ stringData:
 `
 	for encoding, value := range stored("secret") {
 		if o := must(Decode(value, Options{})); string(must(o.YAML())) != want || !o.SecretHidden {
-			t.Errorf("%s: %+v", encoding, o)
+			t.Errorf("Decode(secret as %s) = %+v, want the secret's data hidden", encoding, o)
 		}
 	}
 	for encoding, value := range stored("deployment") {
@@ -72,7 +73,7 @@ stringData:
 			Decode(value, Options{}),
 		); o.ManagedFields != 1 || o.metadata()["managedFields"] != nil ||
 			o.SecretHidden {
-			t.Errorf("%s: %+v", encoding, o)
+			t.Errorf("Decode(deployment as %s) = %+v, want 1 managed field omitted and no secret hidden", encoding, o)
 		}
 	}
 }
@@ -93,7 +94,7 @@ func TestUnknownFields(t *testing.T) {
 		),
 	)
 	if o.UnknownFields != 1 || o.metadata()["name"] != "web" {
-		t.Errorf("%+v", o)
+		t.Errorf("Decode = %+v, want the name \"web\" and UnknownFields = 1", o)
 	}
 }
 
@@ -128,12 +129,12 @@ func TestErrors(t *testing.T) {
 			_, err = o.YAML()
 		}
 		if err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%.60q: %v, want %s", c.value, err, c.want)
+			t.Errorf("Decode(%.60q): got error %v, want %q", c.value, err, c.want)
 		}
 	}
 	_, err := Decode([]byte("k8s:enc:kms:v2:vault:\xff"), Options{})
 	if e, ok := errors.AsType[*EncryptedError](err); !ok || e.Provider != "kms" {
-		t.Error(err)
+		t.Errorf("Decode of an encrypted value: got error %v, want an EncryptedError with provider kms", err)
 	}
 }
 

@@ -46,7 +46,7 @@ func TestAnonymousProbesAgain(t *testing.T) {
 		case err := <-results:
 			got++
 			if !errors.Is(err, refused) {
-				t.Errorf("%v: allowed by a request from before", err)
+				t.Errorf("got error %v, want %v; an earlier request must not authorize this one", err, refused)
 			}
 		}
 	}

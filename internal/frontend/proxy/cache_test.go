@@ -60,7 +60,8 @@ func TestCacheInvalidation(t *testing.T) {
 				want++
 			}
 			if got := cached(c, r) == int64(i); got != row.kept[i] {
-				t.Errorf("after a write to [%q, %q) request %v is kept: %v", row.key, row.end, r, got)
+				t.Errorf("after a write to [%q, %q): request %v cached = %v, want %v",
+					row.key, row.end, r, got, row.kept[i])
 			}
 		}
 		if size != want {
@@ -82,7 +83,7 @@ func TestCacheRace(t *testing.T) {
 		c.end(c.begin(r), nil) // a failed request
 	}
 	if len(c.mu.single) != 0 || len(c.mu.ranges) != 0 {
-		t.Errorf("left in the index: %v %v", c.mu.single, c.mu.ranges)
+		t.Errorf("the index still holds keys %v and ranges %v, want it empty", c.mu.single, c.mu.ranges)
 	}
 }
 
@@ -92,10 +93,10 @@ func TestCacheBoundsAndCompaction(t *testing.T) {
 		fill(c, single(fmt.Sprint("k", i)), 1)
 	}
 	if got := cached(c, single("k9")); got != -1 {
-		t.Error("the oldest is still there")
+		t.Errorf("cached(k9) = %d, want -1 because the oldest entry is evicted", got)
 	}
 	if got := cached(c, single("k10")); got != 1 {
-		t.Error("too much was removed")
+		t.Errorf("cached(k10) = %d, want 1", got)
 	}
 	big := &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, maxCachedResponseBytes)}}}
 	c.end(c.begin(single("big")), big)
@@ -106,16 +107,16 @@ func TestCacheBoundsAndCompaction(t *testing.T) {
 	fill(c, old, 3)
 	c.compact(5)
 	if got := cached(c, old); got != 3 {
-		t.Errorf("at the compacted revision: %d", got)
+		t.Errorf("cached read at the compacted revision = %d, want 3", got)
 	}
 	c.compact(6)
 	if got := cached(c, old); got != -1 {
-		t.Errorf("below the compacted revision: %d", got)
+		t.Errorf("cached read below the compacted revision = %d, want -1 (a miss)", got)
 	}
 	linear := &pb.RangeRequest{Key: []byte("l")}
 	fill(c, linear, 4)
 	if got := cached(c, single("l")); got != 4 {
-		t.Errorf("a linearizable response serves serializable readers: %d", got)
+		t.Errorf("cached(l) = %d, want 4 because a linearizable response also serves serializable reads", got)
 	}
 }
 

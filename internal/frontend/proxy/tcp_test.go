@@ -41,16 +41,16 @@ func TestPick(t *testing.T) {
 		turns += f.pick().srv.Target
 	}
 	if turns != "bcbc" {
-		t.Errorf("turns %s", turns)
+		t.Errorf("order of picked backends = %q, want \"bcbc\"", turns)
 	}
 	f.setDead(f.mu.backends[1], true)
 	f.setDead(f.mu.backends[2], true)
 	if got := f.pick(); got.srv.Target != "a" {
-		t.Errorf("the second priority: %v", got)
+		t.Errorf("pick() with the first priority down = %v, want backend a", got)
 	}
 	f.setDead(f.mu.backends[0], true)
 	if got := f.pick(); got != nil || len(f.deadOnes()) != 3 {
-		t.Errorf("none is left: %v", got)
+		t.Errorf("pick() with all backends down = %v, want nil and 3 dead backends", got)
 	}
 	weighted, l := newTestForwarder(
 		t,
@@ -64,7 +64,7 @@ func TestPick(t *testing.T) {
 		count[weighted.pick().srv.Target]++
 	}
 	if count["x"] < 2000 || count["y"] < 6500 || count["z"] > 300 {
-		t.Errorf("chances %v", count)
+		t.Errorf("picks by backend = %v, want at least 2000 for x, at least 6500 for y and at most 300 for z", count)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestForward(t *testing.T) {
 	}
 	var got bytes.Buffer
 	if _, err := got.ReadFrom(c); err != nil || got.String() != "HELLO" {
-		t.Errorf("%q, %v", got.String(), err)
+		t.Errorf("forwarded response = %q, %v; want \"HELLO\"", got.String(), err)
 	}
 	if len(f.deadOnes()) != 1 {
 		t.Error("the dead backend counts as alive")
@@ -197,7 +197,8 @@ func TestCommands(t *testing.T) {
 	} {
 		code, stdout, stderr := command(t, strings.Fields(row.args)...)
 		if code != row.code || !strings.Contains(stdout, row.stdout) || !strings.Contains(stderr, row.stderr) {
-			t.Errorf("etcd %s: exit %d\nstdout %q\nstderr %q", row.args, code, stdout, stderr)
+			t.Errorf("etcd %s: got exit code %d, stdout %q and stderr %q; want %d, %q and %q",
+				row.args, code, stdout, stderr, row.code, row.stdout, row.stderr)
 		}
 	}
 }
@@ -236,12 +237,12 @@ func TestFlagsAreEtcds(t *testing.T) {
 	if !maps.Equal(got, want) {
 		for k, v := range want {
 			if got[k] != v {
-				t.Errorf("%s: %q, want %q", k, got[k], v)
+				t.Errorf("flag %s = %q, want %q", k, got[k], v)
 			}
 		}
 		for k := range got {
 			if _, ok := want[k]; !ok {
-				t.Errorf("%s is no flag of etcd", k)
+				t.Errorf("flag %s is defined, but etcd has no such flag", k)
 			}
 		}
 	}

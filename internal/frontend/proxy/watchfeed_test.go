@@ -434,10 +434,10 @@ func TestToStatus(t *testing.T) {
 	if got := toStatus(
 		rpctypes.ErrCompacted,
 	).Error(); got != "rpc error: code = OutOfRange desc = etcdserver: mvcc: required revision has been compacted" {
-		t.Error(got)
+		t.Errorf("toStatus(ErrCompacted) = %q, want OutOfRange with etcd's message", got)
 	}
 	if got := toStatus(context.Canceled).Error(); got != "rpc error: code = Canceled desc = context canceled" {
-		t.Error(got)
+		t.Errorf("toStatus(context.Canceled) = %q, want Canceled with the same message", got)
 	}
 }
 

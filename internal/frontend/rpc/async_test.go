@@ -188,7 +188,7 @@ func TestCostlyWritesWait(t *testing.T) {
 	for range calls {
 		c := <-m.begun
 		if n := m.running.Load(); n > atOnce {
-			t.Errorf("%d at once", n)
+			t.Errorf("%d writes ran at once, want at most %d", n, atOnce)
 		}
 		m.running.Add(-1)
 		c.Answer(nil, nil, nil)

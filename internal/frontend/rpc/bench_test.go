@@ -150,7 +150,7 @@ func TestHotCallsAllocateNothing(t *testing.T) {
 		})
 		srv.Stop()
 		if got/n > 0.5 && !poolsLose() { // the connection allocates once
-			t.Errorf("%s: %.2f allocations for a call", method, got/n)
+			t.Errorf("%s: got %.2f allocations per call, want at most 0.5", method, got/n)
 		}
 	}
 }

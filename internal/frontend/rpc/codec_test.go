@@ -31,7 +31,7 @@ func TestCodecCopies(t *testing.T) {
 	}
 	clear(in)
 	if string(put.Key) != "k" || string(put.Value) != "v" || len(put.Raw) != 6 {
-		t.Errorf("got %+v", put)
+		t.Errorf("request after its input was cleared = %+v, want key k, value v and 6 raw bytes", put)
 	}
 }
 
@@ -51,10 +51,10 @@ func TestCodecMarshal(t *testing.T) {
 		got.Free()
 	}
 	if _, err := c.Marshal("text"); err == nil {
-		t.Error("a string was encoded")
+		t.Error("Marshal of a string succeeded, want an error")
 	}
 	if err := c.Unmarshal(nil, new(int)); err == nil {
-		t.Error("decoded into an int")
+		t.Error("Unmarshal into an int succeeded, want an error")
 	}
 }
 

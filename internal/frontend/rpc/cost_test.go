@@ -42,7 +42,7 @@ func TestLongListsAreNotDecoded(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		wantError(t, err, errs.ErrTooManyOps)
 		if got := after.TotalAlloc - before.TotalAlloc; got > 16<<20 {
-			t.Errorf("%s: %d MB allocated for %d bytes", name, got>>20, len(b))
+			t.Errorf("%s: allocated %d MiB for a request of %d bytes, want at most 16 MiB", name, got>>20, len(b))
 		}
 	}
 }
@@ -61,7 +61,7 @@ func TestLongTxnIsNotDecodedForTheLog(t *testing.T) {
 			return err
 		})
 		if got := lines[0].ContextMap(); got["request content"] != want || got["request size"] != int64(len(b)) {
-			t.Errorf("%v, want the content %q and the size %d", got, want, len(b))
+			t.Errorf("log fields = %v, want request content %q and request size %d", got, want, len(b))
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestKeepAlive(t *testing.T) {
 		t.Fatalf("renew = %v, %v; want lease 1 with TTL 60 at revision 3", resp, err)
 	}
 	if resp, err := renew(stream, 2); err != nil || resp.ID != 2 || resp.TTL != 0 {
-		t.Fatalf("unknown lease: %v, %v", resp, err)
+		t.Fatalf("renewal of an unknown lease = %v, %v; want ID 2 with TTL 0", resp, err)
 	}
 	// Requests that were sent before the client half-closes still get responses.
 	for range 3 {
@@ -65,7 +65,7 @@ func TestKeepAlive(t *testing.T) {
 		}
 	}
 	if _, err := stream.Recv(); err != io.EOF { //nolint:errorlint // as the stream interface documents
-		t.Fatalf("after half-close: %v", err)
+		t.Fatalf("Recv after half-close: got error %v, want EOF", err)
 	}
 
 	_, err := renew(open(), 3)
@@ -89,7 +89,7 @@ func TestKeepAlive(t *testing.T) {
 		}
 	}
 	if err := raw.RecvMsg(&b); status.Code(err) != codes.Internal {
-		t.Errorf("after a malformed message: %v", err)
+		t.Errorf("RecvMsg after a malformed message: got error %v, want code Internal", err)
 	}
 }
 

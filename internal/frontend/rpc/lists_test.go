@@ -42,7 +42,7 @@ func TestListsLimits(t *testing.T) {
 		cancel()
 		synctest.Wait()
 		if built {
-			t.Error("built without a turn")
+			t.Error("the list was built before its turn")
 		}
 		if hugeBuilt || discarded.Load() != 1 {
 			t.Errorf("huge response without memory: built %v, discarded %d times; want it to be discarded and to wait",

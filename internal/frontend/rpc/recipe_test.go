@@ -107,21 +107,21 @@ func TestLock(t *testing.T) {
 	}
 	again, err := r.invokeRaw(ctx, methodLock, message("name", 0x1f))
 	if err != nil || string(fieldOf(t, again, 2)) != "name/1f" {
-		t.Fatalf("the owner asks again: %x, %v", again, err)
+		t.Fatalf("second Lock by the owner = %x, %v; want key name/1f", again, err)
 	}
 
 	second := r.start(ctx, methodLock, message("name", 2))
 	if key := <-store.waiting; key != "name/1f" {
-		t.Fatalf("waits for %s", key)
+		t.Fatalf("the second caller waits for %q, want name/1f", key)
 	}
 	leaving, cancel := context.WithCancel(ctx)
 	third := r.start(leaving, methodLock, message("name", 3))
 	if key := <-store.waiting; key != "name/2" {
-		t.Fatalf("waits for %s", key)
+		t.Fatalf("the third caller waits for %q, want name/2", key)
 	}
 	cancel()
 	if got := <-third; status.Code(got.err) != codes.Canceled {
-		t.Fatalf("cancelled: %v", got.err)
+		t.Fatalf("canceled Lock: got error %v, want code Canceled", got.err)
 	}
 	if got := <-r.counters.finished; got != methodLock+" OK" {
 		t.Fatalf("finished call = %q, want Lock OK", got)
@@ -139,10 +139,10 @@ func TestLock(t *testing.T) {
 	store.mu.Unlock()
 
 	if resp, err := r.invokeRaw(ctx, methodUnlock, message("name/1f")); err != nil || revisionOf(t, resp) != 6 {
-		t.Fatalf("unlock: %x, %v", resp, err)
+		t.Fatalf("Unlock = %x, %v; want revision 6", resp, err)
 	}
 	if got := <-second; got.err != nil || string(fieldOf(t, got.resp, 2)) != "name/2" || revisionOf(t, got.resp) != 6 {
-		t.Fatalf("second: %x, %v", got.resp, got.err)
+		t.Fatalf("the second caller's Lock = %x, %v; want key name/2 at revision 6", got.resp, got.err)
 	}
 }
 
@@ -194,7 +194,8 @@ func TestLockWithLongName(t *testing.T) {
 			t.Fatal(err)
 		}
 		if store.logged > 3*len(name)+1000 {
-			t.Errorf("a transaction of %d bytes for a name of %d", store.logged, len(name))
+			t.Errorf("logged %d bytes for a name of %d bytes, want at most %d",
+				store.logged, len(name), 3*len(name)+1000)
 		}
 	}
 }
@@ -208,7 +209,7 @@ func TestLockRefusals(t *testing.T) {
 	_, err = r.invokeRaw(ctx, methodUnlock, nil)
 	wantStatus(t, err, codes.Unknown, errs.ErrEmptyKey.Text)
 	if _, err = r.invokeRaw(ctx, methodUnlock, message("absent")); err != nil {
-		t.Errorf("unlocking what is not locked: %v", err)
+		t.Errorf("Unlock of a key that is not locked: got error %v, want nil", err)
 	}
 	// If the caller has no lease, the server grants a new lease, to which the fake gives ID 77.
 	resp, err := r.invokeRaw(ctx, methodLock, message("other"))
@@ -274,10 +275,10 @@ func TestElection(t *testing.T) {
 		return string(fieldOf(t, fieldOf(t, m, 2), 5))
 	}
 	if got := observed(); got != "one" {
-		t.Fatalf("observed %q", got)
+		t.Fatalf("observed leader value = %q, want \"one\"", got)
 	}
 	if key := <-store.waiting; key != "e/1" {
-		t.Fatalf("observer follows %q", key)
+		t.Fatalf("the observer waits for %q, want e/1", key)
 	}
 
 	// If the leader campaigns again with another value, the call sets the value and returns at once.
@@ -285,32 +286,32 @@ func TestElection(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := observed(); got != "uno" {
-		t.Fatalf("observed %q", got)
+		t.Fatalf("observed value after a second Campaign = %q, want \"uno\"", got)
 	}
 	second := r.start(ctx, methodCampaign, message("e", 2, "two"))
 	if key := <-store.waiting; key != "e/1" {
-		t.Fatalf("the second waits for %q", key)
+		t.Fatalf("the second candidate waits for %q, want e/1", key)
 	}
 	if _, err := r.invokeRaw(ctx, methodProclaim, message(leader, "eins")); err != nil {
 		t.Fatal(err)
 	}
 	if got := observed(); got != "eins" {
-		t.Fatalf("observed %q", got)
+		t.Fatalf("observed value after Proclaim = %q, want \"eins\"", got)
 	}
 	if _, err := r.invokeRaw(ctx, methodResign, message(leader)); err != nil {
 		t.Fatal(err)
 	}
 	got := <-second
 	if got.err != nil || string(fieldOf(t, fieldOf(t, got.resp, 2), 2)) != "e/2" || revisionOf(t, got.resp) != 4 {
-		t.Fatalf("second: %x, %v", got.resp, got.err)
+		t.Fatalf("the second candidate's Campaign = %x, %v; want key e/2 at revision 4", got.resp, got.err)
 	}
 	if got := observed(); got != "two" {
-		t.Fatalf("observed %q", got)
+		t.Fatalf("observed value after Resign = %q, want \"two\"", got)
 	}
 	_, err = r.invokeRaw(ctx, methodProclaim, message(leader, "zombie"))
 	wantStatus(t, err, codes.Unknown, "election: not leader")
 	if _, err = r.invokeRaw(ctx, methodResign, message(leader)); err != nil {
-		t.Errorf("resigning twice: %v", err)
+		t.Errorf("second Resign: got error %v, want nil", err)
 	}
 }
 
@@ -333,7 +334,7 @@ func TestObserveBeforeFirstLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	if key := <-store.waiting; key != "e/" {
-		t.Fatalf("observer follows %q", key)
+		t.Fatalf("the observer waits for %q, want e/", key)
 	}
 	if _, err := r.invokeRaw(ctx, methodCampaign, message("e", 1, "v")); err != nil {
 		t.Fatal(err)
@@ -378,7 +379,7 @@ func TestWatcherGone(t *testing.T) {
 			got = err.Error()
 		}
 		if got != c.want {
-			t.Errorf("%+v: %q, want %q", c.resp, got, c.want)
+			t.Errorf("watch response %+v: got %q, want %q", c.resp, got, c.want)
 		}
 	}
 }
@@ -388,7 +389,7 @@ func TestWatcherGone(t *testing.T) {
 func TestContenderKeys(t *testing.T) {
 	for lease, want := range map[int64]string{1: "n/1", 0x7f00: "n/7f00", -255: "n/-ff"} {
 		if got := contenderKey([]byte("n"), base.LeaseID(lease)); string(got) != want {
-			t.Errorf("%d: %s, want %s", lease, got, want)
+			t.Errorf("contenderKey(\"n\", %d) = %q, want %q", lease, got, want)
 		}
 	}
 }
@@ -415,7 +416,7 @@ func TestCancelWhileEntering(t *testing.T) {
 		<-r.counters.finished
 		store.mu.Lock()
 		if _, left := store.keys["name/2"]; left {
-			t.Errorf("%s leaves its key", method)
+			t.Errorf("canceled %s left its key behind", method)
 		}
 		store.mu.Unlock()
 	}

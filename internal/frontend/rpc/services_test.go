@@ -132,10 +132,10 @@ func TestOfficialClient(t *testing.T) {
 	ctx := t.Context()
 	get, err := c.Get(ctx, "some key")
 	if err != nil || len(get.Kvs) != 1 || string(get.Kvs[0].Key) != "some key" || get.Header.Revision != 3 {
-		t.Fatalf("get: %v, %v", get, err)
+		t.Fatalf("Get = %v, %v; want \"some key\" at revision 3", get, err)
 	}
 	if put, err := c.Put(ctx, "k", "v"); err != nil || put.Header.MemberId != 2 || put.Header.RaftTerm != 4 {
-		t.Fatalf("put: %v, %v", put, err)
+		t.Fatalf("Put = %v, %v; want a header with member 2 and term 4", put, err)
 	}
 	if _, err := c.Txn(
 		ctx,
@@ -145,10 +145,10 @@ func TestOfficialClient(t *testing.T) {
 		clientv3.OpPut("k", "v"),
 		clientv3.OpPut("k", "w"),
 	).Commit(); err != rpctypes.ErrDuplicateKey { //nolint:errorlint // the client promises this value
-		t.Fatalf("txn: %v", err)
+		t.Fatalf("Txn with two puts of one key: got error %v, want %v", err, rpctypes.ErrDuplicateKey)
 	}
 	if _, err := c.Get(ctx, ""); err != rpctypes.ErrEmptyKey { //nolint:errorlint // the client promises this value
-		t.Fatalf("get without key: %v", err)
+		t.Fatalf("Get without a key: got error %v, want %v", err, rpctypes.ErrEmptyKey)
 	}
 }
 
@@ -167,20 +167,21 @@ func TestMalformed(t *testing.T) {
 		_, err := r.invokeRaw(ctx, method, bad)
 		st := status.Convert(err)
 		if st.Code() != codes.Internal || !strings.HasPrefix(st.Message(), "grpc: error unmarshalling request: proto:") {
-			t.Errorf("%s: %v %q", method, st.Code(), st.Message())
+			t.Errorf("%s with a malformed request = %v %q, want Internal and an unmarshaling error",
+				method, st.Code(), st.Message())
 		}
 	}
 	// A string that is not UTF-8.
 	_, err := r.invokeRaw(ctx, "/etcdserverpb.Cluster/MemberAdd", []byte{0x0a, 1, 0xff})
 	if st := status.Convert(err); st.Code() != codes.Internal || !strings.Contains(st.Message(), "invalid UTF-8") {
-		t.Errorf("invalid UTF-8: %v", err)
+		t.Errorf("MemberAdd with invalid UTF-8: got error %v, want Internal and \"invalid UTF-8\"", err)
 	}
 	if calls := r.member.took(); len(calls) != 0 {
 		t.Errorf("malformed requests reached the server: %v", calls)
 	}
 	// Unknown fields are not malformed.
 	if _, err := r.invokeRaw(ctx, "/etcdserverpb.KV/Put", []byte{0x0a, 1, 'k', 0xf8, 0x07, 1}); err != nil {
-		t.Errorf("unknown field: %v", err)
+		t.Errorf("Put with an unknown field: got error %v, want nil", err)
 	}
 }
 
@@ -190,7 +191,7 @@ func TestMessageSizeLimit(t *testing.T) {
 	const limit = 1572864 + 512<<10
 	fits := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, limit-3-4)}
 	if _, err := kv.Put(t.Context(), fits); err != nil {
-		t.Errorf("a message of the limit: %v", err)
+		t.Errorf("Put of exactly the size limit: got error %v, want nil", err)
 	}
 	fits.Value = append(fits.Value, 'x')
 	_, err := kv.Put(t.Context(), fits)
@@ -248,10 +249,10 @@ func TestGateClientVersion(t *testing.T) {
 		metadata.MD{"client-api-version": {"3.7", "\xff"}, "hasleader": {"false", "true"}},
 	)
 	if err := admit(ctx); err != nil || c.get("client unary 3.7") != 1 {
-		t.Errorf("only first values count, got %v", err)
+		t.Errorf("admit with several values = %v, want nil and one call counted for version 3.7", err)
 	}
 	if err := admit(t.Context()); err != nil || c.get("client unary unknown") != 1 {
-		t.Errorf("a client that says nothing: %v", err)
+		t.Errorf("admit without a client version = %v, want nil and one call counted as unknown", err)
 	}
 }
 
@@ -270,10 +271,10 @@ func TestLearnerServes(t *testing.T) {
 	ctx := t.Context()
 	kv, mt := pb.NewKVClient(r.conn), pb.NewMaintenanceClient(r.conn)
 	if _, err := mt.Status(ctx, &pb.StatusRequest{}); err != nil {
-		t.Errorf("status: %v", err)
+		t.Errorf("Status on a learner: got error %v, want nil", err)
 	}
 	if _, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}); err != nil {
-		t.Errorf("serializable range: %v", err)
+		t.Errorf("serializable Range on a learner: got error %v, want nil", err)
 	}
 	_, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("k")})
 	wantError(t, err, errs.ErrNotSupportedForLearner)
@@ -303,7 +304,7 @@ func TestLearnerServes(t *testing.T) {
 		blobs.Write(part.Blob)
 	}
 	if blobs.String() != "onetwo" {
-		t.Errorf("snapshot: %q", blobs.String())
+		t.Errorf("snapshot from a learner = %q, want \"onetwo\"", blobs.String())
 	}
 }
 
@@ -421,10 +422,10 @@ func TestAuthService(t *testing.T) {
 	} {
 		got, err := row.call()
 		if err != nil {
-			t.Fatalf("%s: %v", row.did, err)
+			t.Fatalf("%s: got error %v, want nil", row.did, err)
 		}
 		if did := m.took(); len(did) != 1 || did[0] != row.did {
-			t.Errorf("%s: the member was asked for %q", row.did, did)
+			t.Errorf("the member received %q, want only %q", did, row.did)
 		}
 		text, err := protojson.Marshal(got)
 		if err != nil {
@@ -445,7 +446,7 @@ func TestUnregistered(t *testing.T) {
 	r := serve(t, &fakeMember{})
 	_, err := r.invokeRaw(t.Context(), "/etcdserverpb.KV/Nonsense", nil)
 	if status.Code(err) != codes.Unimplemented {
-		t.Errorf("unknown method: %v", err)
+		t.Errorf("unknown method: got error %v, want code Unimplemented", err)
 	}
 }
 
@@ -458,19 +459,19 @@ func TestHealth(t *testing.T) {
 		&healthpb.HealthCheckRequest{},
 	); err != nil ||
 		resp.Status != healthpb.HealthCheckResponse_SERVING {
-		t.Errorf("check: %v, %v", resp, err)
+		t.Errorf("Check = %v, %v; want SERVING", resp, err)
 	}
 	_, err := c.Check(ctx, &healthpb.HealthCheckRequest{Service: "etcdserverpb.KV"})
 	wantStatus(t, err, codes.NotFound, "unknown service")
 	if list, err := c.List(ctx, &healthpb.HealthListRequest{}); err != nil || len(list.Statuses) != 1 {
-		t.Errorf("list: %v, %v", list, err)
+		t.Errorf("List = %v, %v; want 1 status", list, err)
 	}
 	stream, err := c.Watch(ctx, &healthpb.HealthCheckRequest{Service: "other"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if resp, err := stream.Recv(); err != nil || resp.Status != healthpb.HealthCheckResponse_SERVICE_UNKNOWN {
-		t.Errorf("watch: %v, %v", resp, err)
+		t.Errorf("Watch of an unknown service = %v, %v; want SERVICE_UNKNOWN", resp, err)
 	}
 }
 
@@ -484,7 +485,7 @@ func TestCounters(t *testing.T) {
 	}
 	m.err = errs.ErrNoSpace
 	if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("k")}); err == nil {
-		t.Fatal("not refused")
+		t.Fatal("Put succeeded, want the member's ErrNoSpace")
 	}
 	want := map[string]int{
 		"/etcdserverpb.KV/Put started": 2, "/etcdserverpb.KV/Put received": 2, "/etcdserverpb.KV/Put sent": 1,
@@ -494,7 +495,7 @@ func TestCounters(t *testing.T) {
 	}
 	for what, n := range want {
 		if got := r.counters.get(what); got != n {
-			t.Errorf("%s: %d, want %d", what, got, n)
+			t.Errorf("counter %q = %d, want %d", what, got, n)
 		}
 	}
 }

@@ -27,7 +27,8 @@ func TestWatchAnnouncesSizes(t *testing.T) {
 	m.put(1, "a", value)
 	announced := caller.Announced(recv(t, stream).ProtoReflect().GetUnknown())
 	if got := recv(t, stream); announced != proto.Size(got) || !bytes.Equal(got.Events[0].Kv.Value, value) {
-		t.Errorf("%d bytes were announced, %d came", announced, proto.Size(got))
+		t.Errorf("%d bytes were announced and %d arrived, want equal sizes and the value that was put",
+			announced, proto.Size(got))
 	}
 }
 
@@ -55,7 +56,8 @@ func TestObserveLargeLeader(t *testing.T) {
 		}
 	}
 	if caller.Announced(announcement) != len(leader) || string(fieldOf(t, fieldOf(t, leader, 2), 5)) != value {
-		t.Errorf("announcement %x, then %d bytes", announcement, len(leader))
+		t.Errorf("got announcement %x and then %d bytes, want the announced size and the leader's value",
+			announcement, len(leader))
 	}
 }
 
@@ -90,7 +92,7 @@ func TestStalledWatch(t *testing.T) {
 	recv(t, stream)
 	f.Stalled()
 	if _, err := stream.Recv(); status.Code(err) != codes.Internal {
-		t.Errorf("got %v", err)
+		t.Errorf("Recv on a stalled watch: got error %v, want code Internal", err)
 	}
 }
 

@@ -47,7 +47,7 @@ func askStatus(c grpc.ClientConnInterface) error {
 
 func TestSlowRequestsAreLogged(t *testing.T) {
 	if lines := logged(t, zap.InfoLevel, 300*time.Millisecond, &fakeMember{}, putSecret); len(lines) != 0 {
-		t.Errorf("logged at the limit: %v", lines)
+		t.Errorf("log of a request exactly at the limit = %v, want no lines", lines)
 	}
 	lines := logged(t, zap.InfoLevel, 301*time.Millisecond, &fakeMember{}, putSecret)
 	if len(lines) != 1 || lines[0].Level != zap.WarnLevel {
@@ -65,12 +65,12 @@ func TestSlowRequestsAreLogged(t *testing.T) {
 	}
 	for _, name := range []string{"start time", "response size"} {
 		if _, ok := fields[name]; !ok {
-			t.Errorf("%s is missing", name)
+			t.Errorf("the log line has no field %q", name)
 		}
 	}
 	for name, call := range map[string]func(grpc.ClientConnInterface) error{"Put": putSecret, "Status": askStatus} {
 		if lines := logged(t, zap.DebugLevel, 0, &fakeMember{}, call); len(lines) != 1 || lines[0].Level != zap.DebugLevel {
-			t.Errorf("%s at debug level: %v", name, lines)
+			t.Errorf("log of %s at debug level = %v, want one debug line", name, lines)
 		}
 		// A rejected call is logged, too.
 		if lines := logged(
@@ -81,7 +81,7 @@ func TestSlowRequestsAreLogged(t *testing.T) {
 			call,
 		); len(lines) != 1 ||
 			lines[0].Level != zap.WarnLevel {
-			t.Errorf("%s refused: %v", name, lines)
+			t.Errorf("log of a slow, rejected %s = %v, want one warning", name, lines)
 		}
 	}
 }
@@ -105,7 +105,7 @@ func TestRequestMeasures(t *testing.T) {
 			resp = f.Bytes()
 		}
 		if got := measure(c.req, resp); got != c.want {
-			t.Errorf("%s: %+v, want %+v", name, got, c.want)
+			t.Errorf("measure(%s) = %+v, want %+v", name, got, c.want)
 		}
 	}
 }

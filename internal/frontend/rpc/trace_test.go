@@ -109,11 +109,11 @@ func TestTracerSeesEveryCall(t *testing.T) {
 	} {
 		tracer.notes = nil
 		if err := c.call(metadata.AppendToOutgoingContext(t.Context(), "traceparent", "p")); err != nil {
-			t.Fatalf("%s: %v", name, err)
+			t.Fatalf("%s: got error %v, want nil", name, err)
 		}
 		<-tracer.ended
 		if !slices.Equal(tracer.notes, c.want) {
-			t.Errorf("%s: %q, want %q", name, tracer.notes, c.want)
+			t.Errorf("%s: the tracer saw %q, want %q", name, tracer.notes, c.want)
 		}
 	}
 }

@@ -40,13 +40,13 @@ func TestCounted(t *testing.T) {
 			a.Keys[0].Name != string(key) ||
 			len(a.Groups) != 1 ||
 			a.Groups[0].Name != "pods" {
-			t.Errorf("%s: %v", c.method, &a)
+			t.Errorf("%s: Top = %v, want 1000 requests from one client for one key in group pods", c.method, &a)
 		}
 		if n := a.Keys[0].Requests; n < 900 || n > 1100 {
-			t.Errorf("%s: %d requests for the key", c.method, n)
+			t.Errorf("%s: got %d requests for the key, want 900 to 1100", c.method, n)
 		}
 		if (a.Total.WrittenBytes > 0) != (c.method == "Put") || a.Total.ReadBytes == 0 || a.Total.CpuUs == 0 {
-			t.Errorf("%s: %v", c.method, a.Total)
+			t.Errorf("%s: total = %v, want bytes read, CPU time, and bytes written only for Put", c.method, a.Total)
 		}
 	}
 }
@@ -73,7 +73,7 @@ func TestOutline(t *testing.T) {
 		}
 		x := &call{kind: c.kind, kept: raw, hot: &hotMethods{}, method: &hotMethod{name: "/etcdserverpb.Lease/LeaseGrant"}}
 		if got := x.outline(); got != want || strings.Contains(got, "secret") {
-			t.Errorf("%q, want %q", got, want)
+			t.Errorf("outline() = %q, want %q", got, want)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestSlowKept(t *testing.T) {
 		all[0].SendingUs != 2_000_000 ||
 		all[0].UnixMs != 5000 ||
 		all[0].ResponseBytes != 7 {
-		t.Fatalf("unexpected slow calls %v", all)
+		t.Fatalf("Slow(10) = %v, want only the 3s \"get k\" from joe@10.0.0.1", all)
 	}
 	if s := all[0]; s.RaftUs != 300_000 || s.ReadingUs != 700_000 || s.Keys != 5 {
 		t.Errorf("slow call = %v, want 300 ms in raft, 700 ms reading and 5 keys", s)

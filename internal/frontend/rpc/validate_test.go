@@ -222,17 +222,17 @@ func TestDuplicatesAgainstLists(t *testing.T) {
 		ops := random(i % 5)
 		_, _, ok := listedChanges(ops)
 		if err := checkDuplicates(ops); (err == nil) != ok {
-			t.Fatalf("seed %d, transaction %d: got %v, the lists say ok=%v", seed, i, err, ok)
+			t.Fatalf("seed %d, transaction %d: checkDuplicates = %v, want success = %v", seed, i, err, ok)
 		}
 		if _, err := changesOf(ops); (err == nil) != ok {
-			t.Fatalf("seed %d, transaction %d: sets say %v, the lists say ok=%v", seed, i, err, ok)
+			t.Fatalf("seed %d, transaction %d: changesOf: got error %v, want success = %v", seed, i, err, ok)
 		}
 		if !ok {
 			refused++
 		}
 	}
 	if refused == 0 || refused == 20000 {
-		t.Fatalf("%d of 20000 refused: the generator proves nothing", refused)
+		t.Fatalf("%d of 20000 generated transactions were rejected, want some but not all", refused)
 	}
 }
 

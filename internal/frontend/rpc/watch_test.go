@@ -52,28 +52,29 @@ func TestWatch(t *testing.T) {
 		got := recv(t, stream)
 		seen[got.WatchId] += len(got.Events)
 		if !proto.Equal(got.Header, header(4)) || string(got.Events[2].Kv.Value) != "v" {
-			t.Errorf("got %v", got)
+			t.Errorf("watch response = %v, want revision 4 and a third event with value v", got)
 		}
 	}
 	if seen[0] != 3 || seen[9] != 3 {
-		t.Errorf("events by watcher: %v", seen)
+		t.Errorf("events by watcher = %v, want 3 each for watchers 0 and 9", seen)
 	}
 	m.put(1, "a", bytes.Repeat([]byte("v"), 3*keepMessageBytes)) // shared, not copied
 	for range 2 {
 		if got := recv(t, stream); got.Header.Revision != 5 || len(got.Events[0].Kv.Value) != 3*keepMessageBytes {
-			t.Errorf("header %v", got.Header)
+			t.Errorf("got a response with header %v, want revision 5 and a value of %d bytes",
+				got.Header, 3*keepMessageBytes)
 		}
 	}
 	ask(t, stream, cancelWatch(9), cancelWatch(77))
 	if got := recv(t, stream); !got.Canceled || got.WatchId != 9 {
-		t.Errorf("got %v", got)
+		t.Errorf("response to a cancel request = %v, want watcher 9 canceled", got)
 	}
 	m.mu.Lock()
 	m.compacted = 4
 	m.mu.Unlock()
 	ask(t, stream, createWatch(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: 2, WatchId: 3}))
 	if got := recv(t, stream); !got.Created || got.WatchId != 3 {
-		t.Errorf("got %v", got)
+		t.Errorf("response to a create request = %v, want watcher 3 created", got)
 	}
 	if got := recv(t, stream); !got.Canceled || got.WatchId != 3 || got.CompactRevision != 4 {
 		t.Errorf("watch from a compacted revision: got %v, want it canceled at revision 4", got)
@@ -83,12 +84,12 @@ func TestWatch(t *testing.T) {
 	}
 	m.put(1, "a", nil)
 	if got := recv(t, stream); got.WatchId != 0 || len(got.Events) != 1 {
-		t.Errorf("after half-close: %v", got)
+		t.Errorf("response after half-close = %v, want 1 event for watcher 0", got)
 	}
 	for what, want := range map[string]int{"/etcdserverpb.Watch/Watch received": 8, "/etcdserverpb.Watch/Watch sent": 12,
 		"client bidi_stream 3.7": 0, "client bidi_stream unknown": 1, "control sent": 6} {
 		if got := m.counters.get(what); got != want {
-			t.Errorf("%s: %d, want %d", what, got, want)
+			t.Errorf("counter %q = %d, want %d", what, got, want)
 		}
 	}
 }
@@ -188,10 +189,10 @@ func TestWatchEnds(t *testing.T) {
 				return
 			}
 			if got := <-m.counters.finished; got != method+c.code.String() {
-				t.Errorf("counted as %s", got)
+				t.Errorf("the stream was counted as %q, want %q", got, method+c.code.String())
 			}
 			if st := m.hub.Stats(); st.Streams != 0 || st.Watchers != 0 {
-				t.Errorf("left in the hub: %+v", st)
+				t.Errorf("hub stats = %+v, want no streams and no watchers", st)
 			}
 		})
 	}
@@ -233,17 +234,17 @@ func TestWatchBacklog(t *testing.T) {
 		sent <- err
 	}()
 	if got := <-m.counters.finished; got != "/etcdserverpb.Watch/Watch ResourceExhausted" {
-		t.Errorf("counted as %s", got)
+		t.Errorf("the stream was counted as %q, want a Watch that ended with ResourceExhausted", got)
 	}
 	var err error
 	for err == nil { // responses that were sent before can still be read
 		_, err = flood.Recv()
 	}
 	if status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("ended with %v", err)
+		t.Errorf("the stream ended with %v, want code ResourceExhausted", err)
 	}
 	if err := <-sent; !errors.Is(err, io.EOF) {
-		t.Errorf("sending ended with %v", err)
+		t.Errorf("sending ended with %v, want EOF", err)
 	}
 }
 
@@ -262,7 +263,7 @@ func TestWatchSlowReader(t *testing.T) {
 		for next := from; next <= to; {
 			for _, ev := range recv(t, s).Events {
 				if ev.Kv.ModRevision != next {
-					t.Fatalf("got revision %d, expected %d", ev.Kv.ModRevision, next)
+					t.Fatalf("event revision = %d, want %d", ev.Kv.ModRevision, next)
 				}
 				next++
 			}
@@ -319,7 +320,7 @@ func TestWatchIsTheHubs(t *testing.T) {
 	got, want := map[int64]string{}, map[int64]string{}
 	live := collectEvents(fromClient, got, func(r *pb.WatchResponse) bool { return r.Created }, watchers)
 	if n := collectEvents(fromHub, want, func(r *pb.WatchResponse) bool { return r.Created }, watchers); n != live {
-		t.Fatalf("%d watchers are refused, %d by the hub", watchers-live, watchers-n)
+		t.Fatalf("%d watchers were rejected, want %d as by the hub", watchers-live, watchers-n)
 	}
 	for range 50 {
 		store.put(1+rng.IntN(5), "k", make([]byte, rng.IntN(2000)))
@@ -436,7 +437,7 @@ func TestPumpEnds(t *testing.T) {
 		for _, p := range m.pumps {
 			p.mu.Lock()
 			if p.list != nil || p.streams != 0 {
-				t.Errorf("%d streams, list %v", p.streams, p.list)
+				t.Errorf("the pump still has %d streams and list %v, want none", p.streams, p.list)
 			}
 			p.mu.Unlock()
 		}

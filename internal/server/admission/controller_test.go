@@ -60,13 +60,13 @@ func TestNoAllocationWithoutBacklog(t *testing.T) {
 		for _, from := range clients {
 			r.Ticket = Ticket{Request: r, Lane: c.LaneOf(from, base.KeyRange{}, Normal), Bytes: 2 << 20}
 			if start, _ := c.Write(&r.Ticket, from, epoch); !start {
-				t.Fatal("it waits")
+				t.Fatal("Write queued the request, want it to start at once")
 			}
 			c.Applied(&r.Ticket, time.Microsecond, epoch)
 			c.Dispatch(epoch)
 		}
 	}); n > 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations per write, want 0", n)
 	}
 }
 
@@ -92,11 +92,12 @@ func TestLostWritesLeaveTheWindow(t *testing.T) {
 		c.Leave(&gone.Ticket, epoch)
 		event(c)
 		if n+1 != maxRunning || gone.started || !errors.Is(failing.refusal, failing.fail) || !last.started {
-			t.Errorf("%s: %d started, then %v, %v, %v", name, n, gone.started, failing.refusal, last.started)
+			t.Errorf("%s: got %d running, gone started = %v, error %v, last started = %v; want %d, false, %v, true",
+				name, n, gone.started, failing.refusal, last.started, maxRunning-1, failing.fail)
 		}
 		c.Leave(&lost.Ticket, epoch)
 		if c.gates[writes].weight() != last.weight {
-			t.Errorf("%s: the window holds %d", name, c.gates[writes].weight())
+			t.Errorf("%s: weight in the window = %d, want %d", name, c.gates[writes].weight(), last.weight)
 		}
 	}
 }
@@ -106,14 +107,16 @@ func TestFullQueueRefusesItsCause(t *testing.T) {
 	c.fill(greedy)
 	c.put(greedy, maxQueuedBytes)
 	if a, b := c.put(greedy, 1), c.put(connect(2), 2<<20); !isRefusal(a.refusal, QueueFull) || b.refusal != nil {
-		t.Errorf("greedy: %v, other: %v", a.refusal, b.refusal)
+		t.Errorf("got error %v for the greedy client and %v for the other, want QueueFull and nil",
+			a.refusal, b.refusal)
 	}
 	c.cfg.HideKeys = true
 	c.put(greedy, 1)
 	first := c.Report(epoch).Clients[0]
 	if n := c.TakeNotices(); first.Name != "10.0.0.1" || first.Refused != 2 || first.Queued != 2 || len(n) != 1 ||
 		first.Refusals[0].Request != "Put" || first.Refusals[1].Request != "Put k" {
-		t.Errorf("%v, log %v", first, n)
+		t.Errorf("got report %v and notices %v, want 10.0.0.1 with 2 rejected and 2 queued writes, and 1 notice",
+			first, n)
 	}
 }
 
@@ -136,7 +139,8 @@ func TestSlowApplyingRaisesTheCost(t *testing.T) {
 	for i := range 100 {
 		r := c.put(from, 0)
 		if i == 1 && r.cost > 2*writeCost || i == 99 && r.cost < 900*time.Microsecond {
-			t.Errorf("write %d costs %v", i, r.cost)
+			t.Errorf("cost of write %d = %v, want at most %v for write 1 and at least 900µs for write 99",
+				i, r.cost, 2*writeCost)
 		}
 		c.Applied(&r.Ticket, time.Millisecond, epoch)
 	}
@@ -188,13 +192,13 @@ func TestClientsAreBoundedAndForgotten(t *testing.T) {
 		c.Leave(&c.put(connect(host), 1).Ticket, epoch)
 	}
 	if len(c.clients) != maxClients+sharedClients {
-		t.Errorf("%d clients", len(c.clients))
+		t.Errorf("%d clients are tracked, want %d", len(c.clients), maxClients+sharedClients)
 	}
 	c.put(connect(1), 1) // stays in flight
 	c.Tick(epoch.Add(countPeriod))
 	c.Tick(epoch.Add(2 * countPeriod))
 	if len(c.clients) != 1 || len(c.conns) != 1 || c.writers.yes {
-		t.Errorf("%d clients and %d connections are left", len(c.clients), len(c.conns))
+		t.Errorf("%d clients and %d connections are left, want 1 of each", len(c.clients), len(c.conns))
 	}
 }
 
@@ -211,7 +215,8 @@ func TestWritesExpireOnlyUnderOverload(t *testing.T) {
 		}
 		c.Tick(epoch.Add(5 * time.Second))
 		if isRefusal(normal.refusal, Timeout) != (name == "overload") || vital.refusal != nil {
-			t.Errorf("%s: normal: %v, vital: %v", name, normal.refusal, vital.refusal)
+			t.Errorf("%s: normal write: %v, vital write: %v; want only the normal one to expire, under overload",
+				name, normal.refusal, vital.refusal)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestMistakesNameTheLine(t *testing.T) {
 		rule + "  match: {}\n- name: a":        "line 4: each rule needs a name of its own",
 	} {
 		if _, err := ParseLimits([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %s", text, err, want)
+			t.Errorf("ParseLimits(%q): got error %v, want %q", text, err, want)
 		}
 	}
 }
@@ -185,7 +185,7 @@ func TestRateIsCheckedBeforeValuesAreRead(t *testing.T) {
 	for i := range 2 {
 		err := c.Charge(connect(1), "Put", []Op{{Key: []byte("s"), Written: 1}}, func([]byte) int { read++; return 0 }, epoch)
 		if isRefusal(err, Limit) != (i == 1) || read != 1 {
-			t.Errorf("put %d: %v after %d reads", i, err, read)
+			t.Errorf("put %d: Charge = %v after %d reads, want 1 read and only put 1 rejected", i, err, read)
 		}
 	}
 }

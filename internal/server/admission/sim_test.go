@@ -88,7 +88,7 @@ func (r *write) Start() error {
 	r.decide()
 	w := r.w
 	if r.by.started[r.from] > r.n {
-		w.t.Fatal("writes of a connection have changed places")
+		w.t.Fatal("the writes of a connection started out of order")
 	}
 	r.by.started[r.from] = r.n
 	w.busy = later(w.busy, w.now).Add(r.cost)
@@ -154,16 +154,17 @@ func TestShares(t *testing.T) {
 				got := s.served.Seconds() / fair
 				least = min(least, got)
 				if got < 0.8 {
-					t.Fatalf("seed %d, second %d: client %d in the %v lane has %.2f of its share", seed, second, host, s.lanes[0], got)
+					t.Fatalf("seed %d, second %d: client %d in the %v lane got %.2f of its share, want at least 0.8",
+						seed, second, host, s.lanes[0], got)
 				}
 				if s.refused > 0 && host != 4 {
-					t.Fatalf("seed %d: client %d was refused", seed, host)
+					t.Fatalf("seed %d: client %d had requests rejected, want only client 4 to have any", seed, host)
 				}
 			}
 		}
 		t.Logf("seed %d: the least is %.2f of a share", seed, least)
 		if flood.refused == 0 {
-			t.Errorf("seed %d: nothing was refused", seed)
+			t.Errorf("seed %d: none of the flooding client's requests was rejected", seed)
 		}
 	}
 }

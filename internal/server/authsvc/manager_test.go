@@ -120,7 +120,7 @@ func TestStaleCheckIsRepeated(t *testing.T) {
 	}
 	_, err = m.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: auth.Root, Password: "old"})
 	if !errors.Is(err, errs.ErrAuthFailed) {
-		t.Fatal(err)
+		t.Fatalf("Authenticate during a password change: got error %v, want %v", err, errs.ErrAuthFailed)
 	}
 }
 
@@ -155,7 +155,7 @@ func TestTokensEnd(t *testing.T) {
 				t.Error("a login that the member had in its log at the start gave a token")
 			}
 			if _, ok := m.Tokens.Identify("ann.0", 1); ok != c.left {
-				t.Errorf("the token is valid: %v", ok)
+				t.Errorf("token valid = %v, want %v", ok, c.left)
 			}
 		})
 	}
@@ -177,7 +177,7 @@ func TestHashingIsBounded(t *testing.T) {
 		err,
 		context.Canceled,
 	) {
-		t.Fatal(err)
+		t.Fatalf("AuthUserAdd with a canceled context: got error %v, want %v", err, context.Canceled)
 	}
 }
 
@@ -196,9 +196,9 @@ func TestFailedLoginLogsLittle(t *testing.T) {
 		err,
 		errs.ErrAuthFailed,
 	) {
-		t.Fatal(err)
+		t.Fatalf("Authenticate with a very long name: got error %v, want %v", err, errs.ErrAuthFailed)
 	}
 	if name := lines.All()[0].ContextMap()["user"].(string); len(name) != 256 {
-		t.Errorf("%d bytes of the name are logged", len(name))
+		t.Errorf("%d bytes of the user name were logged, want 256", len(name))
 	}
 }

@@ -99,13 +99,13 @@ func TestWho(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if who, err := r.Of(c.ctx); who.Name() != c.want || !errors.Is(err, c.err) {
-				t.Errorf("%q, %v; want %q, %v", who.Name(), err, c.want, c.err)
+				t.Errorf("Of = %q, %v; want %q, %v", who.Name(), err, c.want, c.err)
 			}
 		})
 	}
 	r.Certificates = false
 	if who, err := r.Of(call(t.Context(), auth.Root)); who.Name() != "" || err != nil {
-		t.Errorf("without --client-cert-auth: %q, %v", who.Name(), err)
+		t.Errorf("Of without --client-cert-auth = %q, %v; want no user and no error", who.Name(), err)
 	}
 }
 
@@ -121,19 +121,19 @@ func TestChecks(t *testing.T) {
 	} {
 		ctx := call(t.Context(), c.user)
 		if err := r.CheckKnown(ctx); !errors.Is(err, c.known) {
-			t.Errorf("%s as a user: %v", c.user, err)
+			t.Errorf("CheckKnown(%q): got error %v, want %v", c.user, err, c.known)
 		}
 		if err := r.CheckRoot(ctx); !errors.Is(err, c.root) {
-			t.Errorf("%s as root: %v", c.user, err)
+			t.Errorf("CheckRoot(%q): got error %v, want %v", c.user, err, c.root)
 		}
 	}
 	unknown := call(t.Context(), auth.Root, MetaToken, "x")
 	if err := r.CheckRoot(unknown); !errors.Is(err, errs.ErrInvalidAuthToken) {
-		t.Errorf("an unknown token: %v", err)
+		t.Errorf("CheckRoot with an unknown token: got error %v, want %v", err, errs.ErrInvalidAuthToken)
 	}
 	r.Store = auth.NewStore()
 	if err := r.CheckRoot(unknown); err != nil {
-		t.Errorf("without authentication: %v", err)
+		t.Errorf("CheckRoot with authentication disabled = %v, want nil", err)
 	}
 }
 
@@ -144,24 +144,24 @@ func TestLoginAhead(t *testing.T) {
 	l := &log{applied: 4, login: 5}
 	r := newResolver(t, l, 5)
 	if _, err := r.Now(FromContext(ctx)); !errors.Is(err, auth.ErrAhead) {
-		t.Errorf("at once: %v", err)
+		t.Errorf("Now before the login is applied: got error %v, want %v", err, auth.ErrAhead)
 	}
 	if who, err := r.Of(ctx); who.Name() != "ann" || err != nil {
-		t.Errorf("in the end: %q, %v", who.Name(), err)
+		t.Errorf("Of = %q, %v; want \"ann\", nil", who.Name(), err)
 	}
 
 	// The login is applied just after the token lookup.
 	*l = log{applied: 4, login: 5, lookup: func() { l.applied = 5 }}
 	if _, err := r.Now(FromContext(ctx)); !errors.Is(err, auth.ErrAhead) {
-		t.Errorf("applied meanwhile: %v", err)
+		t.Errorf("Now with the login applied during the lookup: got error %v, want %v", err, auth.ErrAhead)
 	}
 
 	*l = log{applied: 4, login: 100} // a made-up token
 	if _, err := r.Of(ctx); !errors.Is(err, errs.ErrInvalidAuthToken) {
-		t.Errorf("a login that never came: %v", err)
+		t.Errorf("Of with a made-up token: got error %v, want %v", err, errs.ErrInvalidAuthToken)
 	}
 	r.Linearize = func(context.Context) error { return errs.ErrTimeout }
 	if _, err := r.Of(ctx); !errors.Is(err, errs.ErrInvalidAuthToken) {
-		t.Errorf("without a quorum: %v", err)
+		t.Errorf("Of without a quorum: got error %v, want %v", err, errs.ErrInvalidAuthToken)
 	}
 }

@@ -25,7 +25,7 @@ func TestExportsAtOnce(t *testing.T) {
 		must(t, export(func() error { return export(read) }))
 		f.layouts <- struct{}{}
 		if err := export(read); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("during another layout: %v", err)
+			t.Errorf("export during another layout: got error %v, want %v", err, context.DeadlineExceeded)
 		}
 	})
 }

@@ -86,7 +86,7 @@ func newFixture(t *testing.T) *fixture {
 		life.Stop()
 		f.Close()
 		if n := f.held.Load(); n != 0 {
-			t.Errorf("the files of %d states stay on disk", n)
+			t.Errorf("the files of %d snapshots are still held, want 0", n)
 		}
 		kv.Close()
 		must(t, log.Close())

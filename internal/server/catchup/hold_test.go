@@ -21,7 +21,7 @@ func TestLogHeld(t *testing.T) {
 		}
 	}
 	if r.any() || !r.begin(1) || r.begin(1) || !r.begin(2) {
-		t.Fatal("any or begin is wrong")
+		t.Fatal("want any() = false at first, and begin to succeed exactly once for each member")
 	}
 	expect(true, 100, nil)
 	r.end(1, false, now)
@@ -34,7 +34,7 @@ func TestLogHeld(t *testing.T) {
 	}
 	expect(false, 100, matches{2: 99}) // it needs 100 next
 	if r.any() {
-		t.Fatal("still held, but no member needs it")
+		t.Fatal("any() = true, want false when no member needs a snapshot")
 	}
 
 	r.begin(2) // it was too slow, and makes no progress this time

@@ -121,25 +121,25 @@ func TestPaceReserve(t *testing.T) {
 	p.begin(p.now)
 	p.begin(p.now)
 	if d := p.reserve(p.now, paceStart/4); d != 0 {
-		t.Errorf("the first bytes wait for %s", d)
+		t.Errorf("delay of the first reservation = %s, want 0", d)
 	}
 	if d := p.reserve(p.now, paceStart/4); d != 250*time.Millisecond {
-		t.Errorf("the next ones wait for %s", d)
+		t.Errorf("delay of the second reservation = %s, want 250ms", d)
 	}
 	if d := p.reserve(p.now.Add(100*time.Millisecond), 1); d != 400*time.Millisecond {
-		t.Errorf("later ones wait for %s", d)
+		t.Errorf("delay of a reservation 100ms later = %s, want 400ms", d)
 	}
 	p.now = p.now.Add(900 * time.Millisecond)
 	if d := p.reserve(p.now, paceStart/4); d != 0 {
-		t.Errorf("after a pause they wait for %s", d)
+		t.Errorf("delay of the first reservation after a pause = %s, want 0", d)
 	}
 	if d := p.reserve(p.now, 1); d != 250*time.Millisecond {
-		t.Errorf("a pause let a burst out: %s", d)
+		t.Errorf("delay of the second reservation after a pause = %s, want 250ms", d)
 	}
 	p.end(p.now)
 	p.end(p.now)
 	if p.sending != 0 {
-		t.Error("still sending")
+		t.Errorf("sending = %v after end, want 0", p.sending)
 	}
 }
 
@@ -148,7 +148,7 @@ func TestLatencyBuckets(t *testing.T) {
 	for d := time.Duration(0); d < time.Hour; d = d*5/4 + 1 {
 		b := bucketOf(d)
 		if b < last || b >= latencyBuckets {
-			t.Fatalf("%s is in bucket %d after %d", d, b, last)
+			t.Fatalf("bucketOf(%s) = %d, want at least %d and less than %d", d, b, last, latencyBuckets)
 		}
 		last = b
 	}

@@ -49,19 +49,20 @@ func TestSendAndReceive(t *testing.T) {
 	from.to, to.tooOld = to, errors.New("too old")
 	send(false)
 	if got := to.logs(); len(got) != 1 {
-		t.Fatalf("a state was refused and left %q", got)
+		t.Fatalf("logs after a rejected snapshot = %q, want only 1", got)
 	}
 	to.tooOld = nil
 	send(true)
 	if to.Take(snapshotAt(10, 1)) != nil {
-		t.Fatal("taken for what raft asked for, not for what was sent")
+		t.Fatal("Take found a snapshot at the index that raft asked for, want it only at the index that was sent")
 	}
 	r := to.Take(snapshotAt(20, 1))
 	if r == nil || to.Take(snapshotAt(20, 1)) != nil {
-		t.Fatal("a state can be taken once")
+		t.Fatal("Take did not return the received snapshot exactly once")
 	}
 	if keys, _ := r.Leases.Keys(7); r.Store.Revision() != from.machine.KV.Revision() || fmt.Sprint(keys) != "[leased]" {
-		t.Errorf("revision %d, keys of the lease %q", r.Store.Revision(), keys)
+		t.Errorf("received revision %d and lease keys %q, want the sender's revision and [leased]",
+			r.Store.Revision(), keys)
 	}
 	to.Discard(r)
 
@@ -69,7 +70,7 @@ func TestSendAndReceive(t *testing.T) {
 	to.Ignore(snapshotAt(20, 1))
 	to.Life.Stop() // also waits for its background work
 	if got := to.logs(); len(got) != 1 {
-		t.Errorf("a state was ignored and left %q", got)
+		t.Errorf("logs after an ignored snapshot = %q, want only 1", got)
 	}
 }
 
@@ -84,16 +85,16 @@ func TestReceiveRefused(t *testing.T) {
 	must(t, receive(5, transfer.FormatRecords, "whatever"))
 	for _, format := range []string{transfer.FormatRecords, "keelson-records-9"} {
 		if err := receive(1000, format, "not a state"); err == nil {
-			t.Errorf("%s was taken", format)
+			t.Errorf("receiving garbage in format %s succeeded, want an error", format)
 		}
 	}
 	if got := f.logs(); len(got) != 1 {
-		t.Errorf("left behind: %q", got)
+		t.Errorf("logs after the rejected snapshots = %q, want only 1", got)
 	}
 	f.Life.Stop()
 	f.receives <- struct{}{} // another snapshot is being received
 	if err := receive(1000, transfer.FormatRecords, ""); !errors.Is(err, errs.ErrStopped) {
-		t.Errorf("received after the end: %v", err)
+		t.Errorf("receive after shutdown: got error %v, want %v", err, errs.ErrStopped)
 	}
 }
 
@@ -104,21 +105,21 @@ func TestPending(t *testing.T) {
 	mk := func(i base.Index) *Received { return &Received{Position: Position{i, 1}} }
 	first := mk(1)
 	if p.add(mk(1)) != nil || p.add(first) != nil || p.take(first.Position) == nil {
-		t.Fatal("each message must have its state")
+		t.Fatal("two snapshots at the same position were not both kept, want one for each message")
 	}
 	if p.add(mk(2)) != nil || p.add(mk(3)) != nil || p.add(mk(4)) != first {
-		t.Fatal("not bounded")
+		t.Fatal("add did not evict the oldest snapshot exactly when the fourth was added")
 	}
 	if p.take(Position{2, 2}) != nil || p.take(Position{2, 1}) == nil || p.take(Position{2, 1}) != nil {
-		t.Fatal("taken wrongly")
+		t.Fatal("take did not return the snapshot exactly once, and only for its own position")
 	}
 	if old := p.takeUpTo(3); len(old) != 1 || old[0].Index != 3 {
-		t.Fatalf("up to 3: %v", old)
+		t.Fatalf("takeUpTo(3) = %v, want only the snapshot at index 3", old)
 	}
 	if left := p.close(); len(left) != 1 {
-		t.Fatalf("%d states are left", len(left))
+		t.Fatalf("close returned %d snapshots, want 1", len(left))
 	}
 	if r := mk(9); p.add(r) != r {
-		t.Fatal("kept after the end")
+		t.Fatal("add after close kept the snapshot, want it returned")
 	}
 }

@@ -21,15 +21,15 @@ func TestDescribe(t *testing.T) {
 	msg, err := describe(&pb.Message{Snapshot: snapshotAt(10, 1)}, st, transfer.FormatRecords)
 	must(t, err)
 	if meta := msg.GetSnapshot().GetMetadata(); meta.GetIndex() != 20 || len(meta.GetConfState().GetVoters()) != 1 {
-		t.Errorf("the message says %v", meta)
+		t.Errorf("snapshot metadata = %v, want index 20 and 1 voter", meta)
 	}
 	if _, err := describe(&pb.Message{Snapshot: snapshotAt(21, 1)}, st, transfer.FormatRecords); err == nil {
-		t.Error("the state is older than raft asked for")
+		t.Error("describe accepted a snapshot older than raft asked for, want an error")
 	}
 	term := uint64(5)
 	st.Checkpoint.AppliedTerm = 6
 	if _, err := describe(&pb.Message{Term: &term, Snapshot: snapshotAt(10, 1)}, st, transfer.FormatRecords); err == nil {
-		t.Error("a former leader sends entries of a later term")
+		t.Error("describe accepted entries of a term later than the sender's, want an error")
 	}
 }
 

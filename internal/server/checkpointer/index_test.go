@@ -8,19 +8,19 @@ func TestIndexOfShrunkenStore(t *testing.T) {
 	f := newFixture(t)
 	f.IndexRecords, f.IndexBytes = 1000, 1<<30
 	if f.indexDue(0, f.Clock.Now()) {
-		t.Error("a first file is due for a small store")
+		t.Error("indexDue for a small store without an index file = true, want false")
 	}
 	f.index.size, f.index.compacted = 1<<20, f.Finished() // a file from when the store was large
 	if f.indexDue(0, f.Clock.Now()) {
-		t.Error("a file is due without a change")
+		t.Error("indexDue without a change = true, want false")
 	}
 	f.Compactor = compacted{f}
 	if !f.indexDue(0, f.Clock.Now()) {
-		t.Error("no file is due after a compaction")
+		t.Error("indexDue after a compaction = false, want true")
 	}
 	f.index.settle(&writtenIndex{at: f.Clock.Now()})
 	if !f.indexDue(0, f.Clock.Now()) {
-		t.Error("a failed file is not tried again")
+		t.Error("indexDue after a failed write = false, want true")
 	}
 }
 

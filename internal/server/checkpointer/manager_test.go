@@ -154,7 +154,7 @@ func TestSameCheckpointAgain(t *testing.T) {
 		known = append(known, k.Applied)
 	}
 	if len(known) != Keep || !slices.Equal(known, f.onDisk()) {
-		t.Errorf("files are kept for %d, on the disk are %d", known, f.onDisk())
+		t.Errorf("files are kept for checkpoints %d, want the %d checkpoints on disk, %d", known, Keep, f.onDisk())
 	}
 }
 
@@ -171,10 +171,10 @@ func TestReplacedWhileTaken(t *testing.T) {
 	}))
 	must(t, f.store(&c, Keep))
 	if got := f.onDisk(); len(got) != 0 {
-		t.Errorf("checkpoints at %d", got)
+		t.Errorf("checkpoints on disk = %d, want none", got)
 	}
 	if len(f.kept) != 1 || f.kept[0].Applied != 9 {
-		t.Errorf("files are kept for %+v", f.kept)
+		t.Errorf("files are kept for %+v, want only the checkpoint at index 9", f.kept)
 	}
 }
 
@@ -238,7 +238,7 @@ func TestAllKeptAreWhole(t *testing.T) {
 		}
 	}
 	if f.first != 2 {
-		t.Errorf("the raft log begins at %d, the older checkpoint is of 2", f.first)
+		t.Errorf("first index of the raft log = %d, want 2, the index of the older checkpoint", f.first)
 	}
 }
 
@@ -290,7 +290,7 @@ func TestRaftLogHeld(t *testing.T) {
 			must(t, f.take(1))
 		}
 		if f.first != c.first {
-			t.Errorf("%+v: the raft log begins at %d", c, f.first)
+			t.Errorf("%+v: first index of the raft log = %d, want %d", c, f.first, c.first)
 		}
 	}
 }
@@ -339,11 +339,11 @@ func TestAwaitRoom(t *testing.T) {
 			select {
 			case <-waited:
 				if !over {
-					t.Fatal("the checkpoint that frees space has not been taken yet")
+					t.Fatal("AwaitSpace returned before the checkpoint that frees space was taken")
 				}
 			default:
 				if over {
-					t.Fatal("it is taken")
+					t.Fatal("AwaitSpace still waits after the checkpoint that frees space was taken")
 				}
 			}
 		}
@@ -380,6 +380,6 @@ func TestLastAfterDroppedCapture(t *testing.T) {
 	f.capture()
 	f.Last()
 	if got := f.onDisk(); !slices.Equal(got, []base.Index{7}) {
-		t.Errorf("checkpoints %v", got)
+		t.Errorf("checkpoints on disk = %v, want [7]", got)
 	}
 }

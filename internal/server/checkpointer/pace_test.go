@@ -46,7 +46,7 @@ func TestDue(t *testing.T) {
 		}
 		m.BatchApplied()
 		if due := len(m.requests) > 0; due != c.want {
-			t.Errorf("%d entries of %d bytes: due %v", c.entries, c.bytes, due)
+			t.Errorf("%d entries of %d bytes: checkpoint due = %v, want %v", c.entries, c.bytes, due, c.want)
 		}
 	}
 }

@@ -74,22 +74,23 @@ func TestSlices(t *testing.T) {
 		f.compact(5 * defaultSlice)
 		for f.finished == 0 {
 			if f.slices > 100 {
-				t.Fatal("it does not end")
+				t.Fatal("the compaction has not finished after 100 slices")
 			}
 			if !f.UnderWay() || f.Finished() == f.kv.CompactRevision() {
-				t.Fatalf("over after %d slices", f.slices)
+				t.Fatalf("the compaction is over after %d slices, want it still under way", f.slices)
 			}
 			before := f.slices
 			must(t, f.Step())
 			must(t, f.Step())
 			if f.slices != before+1 {
-				t.Fatalf("%d slices without a pause", f.slices-before)
+				t.Fatalf("Step ran %d slices, want 1", f.slices-before)
 			}
 			f.clock.Advance(defaultPause)
 		}
 		if f.UnderWay() || f.Finished() != f.kv.CompactRevision() || f.slices < 5 || f.keys < 5*defaultSlice-1 ||
 			f.keys > 5*defaultSlice {
-			t.Fatalf("under way %v, finished %d, %d slices, %d keys", f.UnderWay(), f.Finished(), f.slices, f.keys)
+			t.Fatalf("got UnderWay %v, Finished %d, %d slices and %d keys; want it finished after 5 or more slices",
+				f.UnderWay(), f.Finished(), f.slices, f.keys)
 		}
 	}
 }
@@ -100,12 +101,12 @@ func TestRestart(t *testing.T) {
 	f.Begin() // a compaction of the key space that is then replaced
 	f.Restart()
 	if f.UnderWay() {
-		t.Fatal("it waits for a compaction that does not run")
+		t.Fatal("UnderWay() = true, want false when no compaction is running")
 	}
 	f.compact(2)
 	f.Restart()
 	if !f.UnderWay() {
-		t.Fatal("the new key space has a compaction that is left")
+		t.Fatal("UnderWay() = false, want true for the new key space's unfinished compaction")
 	}
 }
 

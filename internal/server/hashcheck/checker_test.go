@@ -53,7 +53,7 @@ func TestAsk(t *testing.T) {
 		got = append(got, fmt.Sprint(p.id, p.reply.Revision, errors.Is(p.err, errs.ErrCompacted), p.err == nil))
 	}
 	if want := "[2 7 false true 3 7 true false 4 0 false false]"; fmt.Sprint(got) != want {
-		t.Errorf("%v, want %s", got, want)
+		t.Errorf("peer results = %v, want %s", got, want)
 	}
 }
 
@@ -91,7 +91,7 @@ func TestConfirm(t *testing.T) {
 			start := time.Now()
 			err := c.confirm(t.Context(), mvcc.KVHash{}, 2, 1<<30)
 			if got := fmt.Sprint(err == nil, time.Since(start)); got != want {
-				t.Errorf("%s: %s, want %s", others, got, want)
+				t.Errorf("%s: success and duration of confirm = %s, want %s", others, got, want)
 			}
 		})
 	}

@@ -72,7 +72,7 @@ func TestCompareAll(t *testing.T) {
 			r := compareAll(1, own, c.peers)
 			if g := fmt.Sprint(r.different); r.conclusive != c.conclusive || r.majority != c.majority || g != c.groups {
 				t.Fatalf(
-					"conclusive %v, majority %v, %s; want %v, %v, %s",
+					"compareAll: got conclusive %v, majority %v, groups %s; want %v, %v, %s",
 					r.conclusive,
 					r.majority,
 					g,
@@ -100,7 +100,7 @@ func TestAgreement(t *testing.T) {
 		{"one of two is wrong", []peerHash{responded(2, 8, 5, 10), silent(3)}, Agreement{1, 3, false}},
 	} {
 		if got := agreementOf(1, own, c.peers); got != c.want {
-			t.Errorf("%s: %+v, want %+v", c.name, got, c.want)
+			t.Errorf("%s: agreementOf = %+v, want %+v", c.name, got, c.want)
 		}
 	}
 }

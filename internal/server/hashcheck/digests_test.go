@@ -131,7 +131,8 @@ func TestAgree(t *testing.T) {
 			}
 			for i, k := range all {
 				if e := k.Equality(); i+1 != c.away && (e.Index != 0) != c.equal || len(e.Different) > 0 {
-					t.Errorf("member %d: %+v", i+1, e)
+					t.Errorf("member %d: Equality() = %+v, want no differences and, unless away, equal = %v",
+						i+1, e, c.equal)
 				}
 			}
 		})
@@ -152,10 +153,10 @@ func TestStored(t *testing.T) {
 		return slices.MaxFunc(m.Reply().Points, func(x, y peerapi.Digest) int { return int(x.Index) - int(y.Index) })
 	}
 	if last(a) != last(b) || last(a).Index != 3070 || !b.Reply().Known {
-		t.Errorf("%v, %v", last(a), last(b))
+		t.Errorf("last digests = %v and %v, want them known and equal at index 3070", last(a), last(b))
 	}
 	if n := testing.AllocsPerRun(100, func() { a.apply(1) }); n > 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations per applied entry, want 0", n)
 	}
 }
 

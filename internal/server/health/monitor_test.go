@@ -41,10 +41,10 @@ func TestProblems(t *testing.T) {
 	expect := func(kind base.ProblemKind, want string) {
 		t.Helper()
 		if got := m.Problem(kind); got != want {
-			t.Errorf("%s: %q, want %q", kind, got, want)
+			t.Errorf("Problem(%s) = %q, want %q", kind, got, want)
 		}
 		if d.problems[string(kind)] != (want != "") {
-			t.Errorf("the metric of %s is wrong", kind)
+			t.Errorf("metric of problem %s = %v, want %v", kind, d.problems[string(kind)], want != "")
 		}
 	}
 	tick(time.Second, 1, time.Hour) // before the first period
@@ -87,7 +87,7 @@ func TestStreamsEndOnce(t *testing.T) {
 	register("later")
 	m.endStreams()
 	if len(ended) != 3 || ended["first"] != 1 || ended["third"] != 1 || ended["later"] != 1 {
-		t.Errorf("ended: %v", ended)
+		t.Errorf("ended streams = %v, want first, third and later, once each", ended)
 	}
 }
 

@@ -219,7 +219,7 @@ func TestRevocations(t *testing.T) {
 			for range len(f.proposals) {
 				p := <-f.proposals
 				if p.term != 3 {
-					t.Fatalf("revoked in term %d", p.term)
+					t.Fatalf("term of the revocation = %d, want 3", p.term)
 				}
 				failed[p.request.(*pb.LeaseRevokeRequest).ID] = true
 				p.result <- errs.ErrTimeout
@@ -229,7 +229,7 @@ func TestRevocations(t *testing.T) {
 		f.clock.Advance(lease.RevokeRetry)
 		synctest.Wait()
 		if len(f.proposals) != revokesAtOnce {
-			t.Fatalf("%d revocations are tried again", len(f.proposals))
+			t.Fatalf("%d revocations were retried, want %d", len(f.proposals), revokesAtOnce)
 		}
 	})
 }
@@ -262,7 +262,7 @@ func TestGrantedMeanwhile(t *testing.T) {
 	f := newFake(t, 0)
 	defer f.Life.Stop()
 	if _, ok, err := f.RenewNow(nil, 1); !ok || !errors.Is(err, errs.ErrLeaseNotFound) {
-		t.Errorf("an unknown lease: %v, %v", ok, err)
+		t.Errorf("RenewNow of an unknown lease = %v, %v; want true, ErrLeaseNotFound", ok, err)
 	}
 	f.behind = func() {
 		in, err := f.Machine.Leases.Grant(1, 100)
@@ -272,7 +272,7 @@ func TestGrantedMeanwhile(t *testing.T) {
 		f.Applied(&state.Result{Granted: in})
 	}
 	if ttl, ok, err := f.RenewNow(nil, 1); ok && (ttl != 100 || err != nil) {
-		t.Errorf("granted meanwhile: %d, %v", ttl, err)
+		t.Errorf("RenewNow of a lease granted meanwhile = %d, %v; want 100, nil", ttl, err)
 	}
 }
 
@@ -296,13 +296,13 @@ func TestFirstOfTerm(t *testing.T) {
 	f := newFake(t, 1)
 	defer f.Life.Stop()
 	if f.FirstOfTerm(3) || f.FirstOfTerm(2) || f.FirstOfTerm(4) {
-		t.Error("started again, or in a term that this member does not lead")
+		t.Error("FirstOfTerm = true for a repeated term or one that this member does not lead, want false")
 	}
 	f.term = 4
 	f.Leader = &deposed{fake: f}
 	f.FirstOfTerm(4)
 	if _, err := f.lessor.Renew(1); !errors.Is(err, errs.ErrNotPrimaryLessor) {
-		t.Errorf("a deposed leader renews: %v", err)
+		t.Errorf("Renew on a deposed leader: got error %v, want %v", err, errs.ErrNotPrimaryLessor)
 	}
 }
 
@@ -390,7 +390,8 @@ func TestAnswersToMembers(t *testing.T) {
 	} {
 		f.unproven = c.unproven
 		if ttl, err := f.RenewLeaseHere(t.Context(), 1); !errors.Is(err, c.want) || err == nil && ttl != 100 {
-			t.Errorf("renewal, %v: %d, %v", c.unproven, ttl, err)
+			t.Errorf("leadership check returns %v: RenewLeaseHere = %d, %v; want TTL 100 or error %v",
+				c.unproven, ttl, err, c.want)
 		}
 		if left, err := f.LeaseTimeToLiveHere(
 			t.Context(),
@@ -398,12 +399,13 @@ func TestAnswersToMembers(t *testing.T) {
 			false,
 		); !errors.Is(err, c.want) ||
 			err == nil && left.GrantedTTL != 100 {
-			t.Errorf("time to live, %v: %+v, %v", c.unproven, left, err)
+			t.Errorf("leadership check returns %v: LeaseTimeToLiveHere = %+v, %v; want granted TTL 100 or error %v",
+				c.unproven, left, err, c.want)
 		}
 	}
 	f.unproven = nil
 	f.StateChanged(replica.State{})
 	if _, err := f.LeaseTimeToLiveHere(t.Context(), 1, false); !errors.Is(err, errs.ErrLeaderChanged) {
-		t.Errorf("deposed behind the proof: %v", err)
+		t.Errorf("LeaseTimeToLiveHere on a deposed leader: got error %v, want %v", err, errs.ErrLeaderChanged)
 	}
 }

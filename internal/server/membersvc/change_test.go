@@ -65,7 +65,7 @@ func TestChangeWaits(t *testing.T) {
 				select {
 				case err := <-got:
 					if !errors.Is(err, c.want) {
-						t.Errorf("%v, want %v", err, c.want)
+						t.Errorf("membership change: got error %v, want %v", err, c.want)
 					}
 					return
 				default:
@@ -107,7 +107,7 @@ func TestSurplusLearnerIsNotProposed(t *testing.T) {
 			&membership.Change{Member: membership.Member{ID: 3, IsLearner: true}},
 		)
 		if !errors.Is(err, want) {
-			t.Errorf("%v, want %v", err, want)
+			t.Errorf("membership change: got error %v, want %v", err, want)
 		}
 	}
 	add(errs.ErrTooManyLearners, func() {})

@@ -109,19 +109,19 @@ func TestRemoved(t *testing.T) {
 					}
 				}
 				if removed() {
-					t.Fatal("it ended without a reason")
+					t.Fatal("the member reported its removal before it had learned of it")
 				}
 				c.learn(m)
 				if c.delay > 0 {
 					synctest.Wait()
 					clk.Advance(c.delay - 1)
 					if removed() {
-						t.Fatal("it ended at once")
+						t.Fatal("the member reported its removal before the delay had passed")
 					}
 					clk.Advance(1)
 				}
 				if !removed() {
-					t.Fatal("it continues")
+					t.Fatal("the member has not reported its removal")
 				}
 			})
 		})
@@ -152,7 +152,7 @@ func TestPublishedInState(t *testing.T) {
 		)
 		m.Installed()
 		if err := m.publish(nil); (err == nil) != c.published {
-			t.Errorf("the state has %q at %q: %v", c.name, c.url, err)
+			t.Errorf("stored name %q and URL %q: publish = %v, want success = %v", c.name, c.url, err, c.published)
 		}
 	}
 }

@@ -135,7 +135,7 @@ func TestStrictReconfig(t *testing.T) {
 				}
 				m.Strict = false
 				if err := check(); err != nil {
-					t.Errorf("without the checks: %v", err)
+					t.Errorf("with strict checks disabled: got error %v, want nil", err)
 				}
 			}
 		})

@@ -66,7 +66,7 @@ func TestPeriodicRetentionTriesAgain(t *testing.T) {
 	r.due(start, 1)
 	for i := 1; i <= 9; i++ {
 		if _, due := r.due(start.Add(time.Duration(i)*time.Second), 1+int64(i)); due {
-			t.Fatalf("due after %d s", i)
+			t.Fatalf("a compaction is due after %ds, want none yet", i)
 		}
 	}
 	for i, want := range []int64{1, 1, 2, 3} {
@@ -80,7 +80,7 @@ func TestPeriodicRetentionTriesAgain(t *testing.T) {
 func TestRevisionRetention(t *testing.T) {
 	r := &revisionSchedule{keep: 100}
 	if r.tick() != 5*time.Minute {
-		t.Fatalf("asked every %v", r.tick())
+		t.Fatalf("tick() = %v, want 5m", r.tick())
 	}
 	for _, c := range []struct {
 		revision, to int64
@@ -99,10 +99,10 @@ func TestRevisionRetention(t *testing.T) {
 func TestNoRetention(t *testing.T) {
 	for _, r := range []Policy{{}, {Period: -time.Hour}, {Revisions: -1}} {
 		if r.schedule(time.Time{}) != nil {
-			t.Fatalf("%+v compacts", r)
+			t.Fatalf("policy %+v has a schedule, want nil", r)
 		}
 	}
 	if r := newPeriodSchedule(3, time.Time{}); r.tick() < shortestTick {
-		t.Fatalf("ticks every %v", r.tick())
+		t.Fatalf("tick() = %v, want at least %v", r.tick(), shortestTick)
 	}
 }

@@ -21,9 +21,9 @@ func TestFullness(t *testing.T) {
 		}
 	}
 	if belowWarning.next(1<<62, -1) != belowWarning {
-		t.Error("warned without a quota")
+		t.Error("the fullness level rose without a quota, want belowWarning")
 	}
 	if nearlyFull.next(1<<61, 1<<62) != belowWarning {
-		t.Error("numbers wrap")
+		t.Error("the level at half of a huge quota is not belowWarning; the arithmetic may overflow")
 	}
 }

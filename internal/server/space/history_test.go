@@ -69,7 +69,7 @@ func TestKeepHistory(t *testing.T) {
 		next := got
 		must(v.Changes(got, func(r revlog.Record) bool {
 			if r.Rev.Main != next {
-				t.Errorf("revision %d follows %d", r.Rev.Main, next-1)
+				t.Errorf("got revision %d, want %d", r.Rev.Main, next)
 			}
 			next = r.Rev.Main + 1
 			return true
@@ -85,12 +85,12 @@ func TestKeepHistory(t *testing.T) {
 	churn()
 	keep(50, 50)
 	if m.HistoryBytes() < 50_000 {
-		t.Errorf("%d bytes are kept", m.HistoryBytes())
+		t.Errorf("HistoryBytes() = %d, want at least 50000", m.HistoryBytes())
 	}
 	m.free.Store(100_000) // a tenth is not enough
 	churn()
 	if m.HistoryBytes() != 0 {
-		t.Errorf("%d bytes are still kept", m.HistoryBytes())
+		t.Errorf("HistoryBytes() = %d, want 0", m.HistoryBytes())
 	}
 	keep(50, kv.Revision()+1)
 

@@ -52,7 +52,8 @@ func TestOutgrown(t *testing.T) {
 		}
 		m.live.Store(90)
 		if got := m.Outgrown(&state.Result{Cost: c.cost, Err: c.err}); got != c.outgrown || len(m.overfull) == 1 != c.alarm {
-			t.Errorf("%s: %v, alarm %v", c.name, got, len(m.overfull) == 1)
+			t.Errorf("%s: got Outgrown = %v and alarm = %v, want %v and %v",
+				c.name, got, len(m.overfull) == 1, c.outgrown, c.alarm)
 		}
 	}
 }

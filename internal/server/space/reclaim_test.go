@@ -24,7 +24,7 @@ func TestWritesGoOn(t *testing.T) {
 		{time.Hour, 9, true}, {time.Hour + 1, 9, true}, {2 * time.Hour, 9, false},
 	} {
 		if got := w.goOn(start.Add(c.after), c.index); got != c.want {
-			t.Errorf("case %d, %+v: goOn = %v", i, c, got)
+			t.Errorf("case %d, %+v: goOn = %v, want %v", i, c, got, c.want)
 		}
 	}
 }
@@ -57,7 +57,7 @@ func TestLimiterLeavesHalf(t *testing.T) {
 	const worked = 30 * time.Millisecond
 	clk.Advance(worked)
 	if rested := rests(clk, func() { limit(limiterBytes) }); rested < worked {
-		t.Fatalf("rested %v after %v of work", rested, worked)
+		t.Fatalf("the limiter paused for %v after %v of work, want at least as long", rested, worked)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestLimiter(t *testing.T) {
 	limit := m.Limiter(reclaimBytesPerS)
 	limit(limiterBytes - 1) // no pause yet
 	if took := rests(clk, func() { limit(1 + reclaimBytesPerS - limiterBytes) }); took < time.Second {
-		t.Fatalf("a second's worth of bytes passed in %v", took)
+		t.Fatalf("the limiter passed a second's worth of bytes in %v, want at least 1s", took)
 	}
 	m.Life.Stop()
 	limit(10 * reclaimBytesPerS) // returns at once

@@ -89,7 +89,8 @@ func TestRewriteOnAFullDisk(t *testing.T) {
 		}
 		both.Wait()
 		if st := log.Stats(); st.Bytes > st.LiveBytes+32<<10 {
-			t.Errorf("%d bytes for %d live ones", st.Bytes, st.LiveBytes)
+			t.Errorf("the log has %d bytes, of which %d are live; want at most 32 KiB of garbage",
+				st.Bytes, st.LiveBytes)
 		}
 	})
 }

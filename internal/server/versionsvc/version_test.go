@@ -33,7 +33,7 @@ func TestParse(t *testing.T) {
 	for in, want := range map[string]string{"3.6": "3.6.0", "3.6.5": "3.6.0", "3": "", "": "", "v3.6": "", "3.6.": ""} {
 		v, err := parseTarget(in)
 		if (err == nil) != (want != "") || err == nil && v.String() != want {
-			t.Errorf("target %q: %v, %v", in, v, err)
+			t.Errorf("parseTarget(%q) = %v, %v; want %q", in, v, err, want)
 		}
 	}
 }
@@ -71,7 +71,7 @@ func TestDecide(t *testing.T) {
 			s = got.String()
 		}
 		if s != c.want || (err != nil) != (c.err != "") {
-			t.Errorf("%+v: decide = %q, %v", c, s, err)
+			t.Errorf("%+v: decide = %q, %v; want %q and error %q", c, s, err, c.want, c.err)
 		}
 	}
 }
@@ -106,7 +106,8 @@ func TestStorageFollows(t *testing.T) {
 		fails = step.fails
 		m.updateStorage()
 		if m.Storage() != step.want || taken != step.taken {
-			t.Errorf("%+v: %s after %d checkpoints", step, m.Storage(), taken)
+			t.Errorf("%+v: Storage() = %s after %d checkpoints, want %s after %d",
+				step, m.Storage(), taken, step.want, step.taken)
 		}
 	}
 }
@@ -121,7 +122,7 @@ func TestChanged(t *testing.T) {
 		RequestCheckpoint: func() { requested++ },
 	})
 	if !m.IsCapable() {
-		t.Error("not capable while no version is decided")
+		t.Error("IsCapable() without a cluster version = false, want true")
 	}
 	for _, c := range []struct {
 		before, now string
@@ -133,10 +134,12 @@ func TestChanged(t *testing.T) {
 	} {
 		members.SetVersion(c.now)
 		if err := m.Changed(c.before, c.now); (err == nil) != c.ok || requested != c.requested {
-			t.Errorf("%+v: %v, %d checkpoints", c, err, requested)
+			t.Errorf("%+v: Changed = %v with %d checkpoints requested, want success = %v and %d",
+				c, err, requested, c.ok, c.requested)
 		}
 		if m.IsCapable() != c.ok || m.Understands(c.now) != c.ok {
-			t.Errorf("%+v: capable %v, understands %v", c, m.IsCapable(), m.Understands(c.now))
+			t.Errorf("%+v: IsCapable = %v and Understands = %v, want both %v",
+				c, m.IsCapable(), m.Understands(c.now), c.ok)
 		}
 	}
 }
@@ -159,7 +162,7 @@ func TestLowest(t *testing.T) {
 			got = v.String()
 		}
 		if got != c.want {
-			t.Errorf("of %q: %q", c.servers, got)
+			t.Errorf("lowest(%q) = %q, want %q", c.servers, got, c.want)
 		}
 	}
 }

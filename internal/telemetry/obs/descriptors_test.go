@@ -26,16 +26,16 @@ func TestDescriptors(t *testing.T) {
 	WatchDescriptors(ctx, vfs.OS{}, clock.Real{}, m, lg)
 	var used, limit dto.Metric
 	if m.Process.DescriptorsUsed.Write(&used) != nil || m.Process.DescriptorsLimit.Write(&limit) != nil {
-		t.Fatal("no sample")
+		t.Fatal("reading the file descriptor gauges failed")
 	}
 	if limit.GetGauge().GetValue() < 1 {
-		t.Errorf("limit %v", limit.GetGauge().GetValue())
+		t.Errorf("file descriptor limit = %v, want at least 1", limit.GetGauge().GetValue())
 	}
 	if b.Len() != 0 {
-		t.Errorf("warned: %s", b.String())
+		t.Errorf("log = %q, want no warning", b.String())
 	}
 	countDescriptors(crowded{}, m, lg)
 	if limit.GetGauge().GetValue() < 1<<25 && !strings.Contains(b.String(), `"msg":"80% of file descriptors are used"`) {
-		t.Errorf("not warned: %s", b.String())
+		t.Errorf("log = %q, want a warning that 80%% of the file descriptors are used", b.String())
 	}
 }

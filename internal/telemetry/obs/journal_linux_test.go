@@ -23,13 +23,13 @@ func TestJournal(t *testing.T) {
 			`mount -t tmpfs none /run; mkdir -p /run/systemd/journal; exec "$0" -test.run='^TestJournal$'`, os.Args[0])
 		c.Env = append(os.Environ(), inside+"=1")
 		if out, err := c.CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s", err, out)
+			t.Fatalf("running the test in a new namespace: %v\n%s", err, out)
 		}
 		return
 	}
 	o := LogOptions{Level: "info", Format: "console", Outputs: []string{"systemd/journal"}, Clock: clock.Real{}}
 	if _, err := NewLog(o); err == nil || !strings.HasPrefix(err.Error(), "can't find journal (") {
-		t.Fatalf("without journald: %v", err)
+		t.Fatalf("NewLog without journald: got error %v, want \"can't find journal\"", err)
 	}
 	const socket = "/run/systemd/journal/socket"
 	var lg *Log
@@ -56,7 +56,7 @@ func TestJournal(t *testing.T) {
 		}
 		if !strings.HasPrefix(fields[1], `MESSAGE={"level":"`+level.String()+`"`) ||
 			!strings.Contains(fields[1], `"msg":"yes"`) {
-			t.Errorf("%q", fields[1])
+			t.Errorf("journal field = %q, want a MESSAGE with level %s and msg \"yes\"", fields[1], level.String())
 		}
 		conn.Close()
 		must(t, os.Remove(socket))

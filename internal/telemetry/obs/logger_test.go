@@ -57,7 +57,7 @@ func TestJSONLine(t *testing.T) {
 	lg.Close()
 	lines := readLines(t, path)
 	if len(lines) != 3 {
-		t.Fatalf("%d lines: %q", len(lines), lines)
+		t.Fatalf("got %d lines, want 3: %q", len(lines), lines)
 	}
 	for i, want := range []string{
 		`^\{"level":"info","ts":"2026-03-04T05:06:07.000008Z","caller":"obs/logger_test.go:\d+","msg":"hello","took":"1.5ms","error":"x","args":\["a","b"\]\}$`,
@@ -65,10 +65,10 @@ func TestJSONLine(t *testing.T) {
 		`^\{"level":"error","ts":"2026-03-04T05:06:07.000008Z","caller":"obs/logger_test.go:\d+","msg":"bad","stacktrace":".+"\}$`,
 	} {
 		if !regexp.MustCompile(want).MatchString(lines[i]) {
-			t.Errorf("line %d: %s", i, lines[i])
+			t.Errorf("line %d = %s, want a match for %s", i, lines[i], want)
 		}
 		if !json.Valid([]byte(lines[i])) {
-			t.Errorf("not JSON: %s", lines[i])
+			t.Errorf("line is not valid JSON: %s", lines[i])
 		}
 	}
 }
@@ -86,7 +86,7 @@ func TestZoneAndConsole(t *testing.T) {
 	).MatchString(
 		got,
 	) {
-		t.Errorf("%q", got)
+		t.Errorf("console line = %q, want tab-separated fields and a time in zone +0800", got)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestLoggerRefusals(t *testing.T) {
 		o, _ := fileOptions(t)
 		change(&o)
 		if _, err := NewLog(o); err == nil {
-			t.Errorf("accepted %+v", o)
+			t.Errorf("NewLog(%+v) succeeded, want an error", o)
 		}
 	}
 }
@@ -123,7 +123,7 @@ func TestNullDiscardsAll(t *testing.T) {
 	lg.Info("hello")
 	lg.Close()
 	if _, err := os.Stat(path); err == nil {
-		t.Error("wrote to the other output")
+		t.Error("the log file exists, want nothing written to that output")
 	}
 }
 
@@ -143,7 +143,7 @@ func TestRotation(t *testing.T) {
 	lg.Close()
 	files, err := os.ReadDir(filepath.Dir(path))
 	if err != nil || len(files) != 2 {
-		t.Errorf("%d files, %v", len(files), err)
+		t.Errorf("ReadDir after rotation returned %d files, %v; want 2 files", len(files), err)
 	}
 }
 
@@ -159,6 +159,7 @@ func TestLongLinesAreCut(t *testing.T) {
 	line := readLines(t, path)[0]
 	if len(line) > 256<<10 || !json.Valid([]byte(line)) || !strings.Contains(line, `"n":1,`) ||
 		!strings.HasSuffix(line, `"short":7}`) {
-		t.Errorf("a line of %d bytes: %.200s", len(line), line)
+		t.Errorf("got a line of %d bytes, want valid JSON of at most 256 KiB with its short fields intact: %.200s",
+			len(line), line)
 	}
 }

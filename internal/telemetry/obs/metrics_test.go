@@ -136,7 +136,7 @@ func TestClientRequests(t *testing.T) {
 	}
 	want := map[string]float64{"3.5 unary ": 3, "unknown unary ": 2, "3.7 stream ": 5}
 	if !maps.Equal(got, want) {
-		t.Errorf("%v, want %v", got, want)
+		t.Errorf("client requests by version and type = %v, want %v", got, want)
 	}
 }
 
@@ -161,17 +161,17 @@ func TestFamilies(t *testing.T) {
 	for _, f := range readFacts(t) {
 		known[f.name] = true
 		if _, ok := idle[f.name]; !ok && len(f.labels) == 0 {
-			t.Errorf("%s: not there from the start", f.name)
+			t.Errorf("metric %s is not exported before its first use", f.name)
 		}
 		got, ok := used[f.name]
 		if !ok {
 			if !strings.HasPrefix(f.name, "etcd_debugging_store_") {
-				t.Errorf("%s: missing", f.name)
+				t.Errorf("metric %s is not exported", f.name)
 			}
 			continue
 		}
 		if got.GetType() != f.kind {
-			t.Errorf("%s: %s, want %s", f.name, got.GetType(), f.kind)
+			t.Errorf("type of metric %s = %s, want %s", f.name, got.GetType(), f.kind)
 		}
 		first := got.GetMetric()[0]
 		var labels []string
@@ -187,7 +187,7 @@ func TestFamilies(t *testing.T) {
 	}
 	for name := range used {
 		if !known[name] && !strings.HasPrefix(name, "go_") && !strings.HasPrefix(name, "keelson_") {
-			t.Errorf("%s: not in the reference, and not called ours", name)
+			t.Errorf("metric %s is not in etcd's reference list and lacks the keelson_ prefix", name)
 		}
 	}
 }
@@ -211,7 +211,8 @@ func scrape(t *testing.T, m *Metrics, onScrape func()) string {
 	w := httptest.NewRecorder()
 	m.Handler(onScrape).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 	if ct := w.Header().Get("Content-Type"); w.Code != 200 || !strings.HasPrefix(ct, "text/plain; version=0.0.4") {
-		t.Fatalf("%d %s", w.Code, ct)
+		t.Fatalf("GET /metrics: got status %d and Content-Type %q, want 200 and the Prometheus text format",
+			w.Code, ct)
 	}
 	return w.Body.String()
 }
@@ -257,10 +258,10 @@ func TestExactLines(t *testing.T) {
 		}
 	}
 	if strings.Contains(body, "grpc_server_handling_seconds") {
-		t.Error("RPC times without --metrics=extensive")
+		t.Error("grpc_server_handling_seconds is exported without --metrics=extensive")
 	}
 	if strings.Contains(body, `grpc_service="v3electionpb`) {
-		t.Error("election series before the first use")
+		t.Error("the election service's series are exported before its first use")
 	}
 }
 
@@ -270,7 +271,7 @@ func TestTwoMembers(t *testing.T) {
 	b, _ := newTestMetrics(false)
 	a.Lease.Granted.Inc()
 	if body := scrape(t, b, nil); !strings.Contains(body, "\netcd_debugging_lease_granted_total 0\n") {
-		t.Error("one member counts for the other")
+		t.Error("one member's lease grant was counted in another member's metrics")
 	}
 }
 
@@ -289,7 +290,7 @@ func TestHotPathAllocations(t *testing.T) {
 		h.Operation(1, 0, 0, 0, 10)
 	})
 	if n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations per request, want 0", n)
 	}
 }
 
@@ -326,7 +327,7 @@ func TestOpenReads(t *testing.T) {
 	ranges.Started()
 	ranges.Handled(codes.Unavailable, first)
 	if n := m.GRPC.OpenReads(); n != 1 {
-		t.Errorf("%d reads are open", n)
+		t.Errorf("OpenReads() = %d, want 1", n)
 	}
 }
 
@@ -344,6 +345,7 @@ func TestClientVersionsAreBounded(t *testing.T) {
 		got[m.GetLabel()[0].GetValue()] = m.GetCounter().GetValue()
 	}
 	if len(got) != 65 || got["0"] != 2 || got["other"] != 1001-64 {
-		t.Errorf("%d series, %v requests of the first version, %v of others", len(got), got["0"], got["other"])
+		t.Errorf("got %d series, %v requests for the first version and %v for others; want 65, 2 and 937",
+			len(got), got["0"], got["other"])
 	}
 }

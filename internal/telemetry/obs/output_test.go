@@ -61,7 +61,7 @@ func (p *pipe) messages(t *testing.T) []string {
 			Lines      int
 		}
 		if err := json.Unmarshal([]byte(line), &l); err != nil {
-			t.Fatalf("%q: %v", line, err)
+			t.Fatalf("decoding log line %q: %v", line, err)
 		}
 		if l.Lines > 0 {
 			l.Msg = fmt.Sprintf("dropped %d %s", l.Lines, l.Error)
@@ -121,7 +121,7 @@ func TestCloseIsBounded(t *testing.T) {
 	c.BlockUntil(1)
 	select {
 	case <-closed:
-		t.Fatal("it did not wait")
+		t.Fatal("Close returned at once, want it to wait for the output")
 	default:
 	}
 	c.Advance(flushWait)
@@ -139,7 +139,7 @@ func TestFailingOutput(t *testing.T) {
 	lg.Info("b")
 	_ = lg.Sync()
 	if n := lg.Dropped(); n != 2 {
-		t.Errorf("dropped %d", n)
+		t.Errorf("Dropped() = %d, want 2", n)
 	}
 	p.fail(nil)
 	lg.Info("c")
@@ -169,13 +169,13 @@ func TestOrder(t *testing.T) {
 	for _, m := range p.messages(t) {
 		var w, i int
 		if _, err := fmt.Sscan(m, &w, &i); err != nil || i != next[w] {
-			t.Fatalf("%q: expected %d (%v)", m, next[w], err)
+			t.Fatalf("got message %q, want sequence number %d (scan error: %v)", m, next[w], err)
 		}
 		next[w]++
 	}
 	for w := range writers {
 		if next[w] != each {
-			t.Errorf("%d lines of writer %d", next[w], w)
+			t.Errorf("got %d lines from writer %d, want %d", next[w], w, each)
 		}
 	}
 }

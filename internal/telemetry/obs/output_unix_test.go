@@ -26,7 +26,7 @@ func TestNamedPipeWithoutReader(t *testing.T) {
 	must(t, err)
 	defer reader.Close()
 	if line, err := bufio.NewReader(reader).ReadString('\n'); err != nil || !strings.Contains(line, `"msg":"early"`) {
-		t.Errorf("%q %v", line, err)
+		t.Errorf("first line from the pipe = %q, %v; want the message \"early\"", line, err)
 	}
 	lg.Close()
 }

@@ -141,7 +141,7 @@ func TestSpansOfUnaryCalls(t *testing.T) {
 			calls++
 			for _, part := range []string{"rpc.method=", "rpc.system.name=", `server.address="127.0.0.1"`, "server.port=2379", "rpc.response.status_code="} {
 				if !strings.Contains(l, part) {
-					t.Errorf("%s has no %s", l, part)
+					t.Errorf("span %s does not contain %q", l, part)
 				}
 			}
 			continue
@@ -166,7 +166,7 @@ func TestSpansOfUnaryCalls(t *testing.T) {
 	resource := c.got[0].Resource.String()
 	for _, part := range []string{"service.name", "svc", "service.instance.id", "one"} {
 		if !strings.Contains(resource, part) {
-			t.Errorf("resource %s has no %s", resource, part)
+			t.Errorf("resource %s does not contain %q", resource, part)
 		}
 	}
 }
@@ -188,7 +188,7 @@ func TestCallerDecides(t *testing.T) {
 	got := c.lines()
 	if len(got) != 2 || !strings.HasPrefix(got[0], "etcd etcdserverpb.KV/Do>lease_revoke") ||
 		!strings.HasPrefix(got[1], "otelgrpc caller>etcdserverpb.KV/Do") {
-		t.Errorf("%q", got)
+		t.Errorf("spans = %q, want the lease_revoke span and then the RPC span under the caller's", got)
 	}
 }
 
@@ -255,10 +255,10 @@ func TestNoCollector(t *testing.T) {
 	select {
 	case <-ended:
 	case <-time.After(30 * time.Second):
-		t.Fatal("Close hangs")
+		t.Fatal("Close has not returned after 30s")
 	}
 	if logs.FilterLevelExact(zapcore.ErrorLevel).Len() > 0 {
-		t.Errorf("%v", logs.All())
+		t.Errorf("log = %v, want no errors", logs.All())
 	}
 }
 
@@ -278,7 +278,7 @@ func TestExportFailuresAreToldOnce(t *testing.T) {
 		told = append(told, l.Message)
 	}
 	if len(told) != 2 || logs.All()[1].ContextMap()["spans-lost"] != int64(6) {
-		t.Errorf("%q %v", told, logs.All())
+		t.Errorf("got messages %q in log %v, want 2, the second with spans-lost = 6", told, logs.All())
 	}
 }
 

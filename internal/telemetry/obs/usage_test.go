@@ -27,7 +27,7 @@ func TestUsage(t *testing.T) {
 				case f.GetName() == "keelson_keyspace_keys":
 					groups++
 					if name := one.Label[0].GetValue(); len(name) > maxGroupBytes {
-						t.Errorf("%q", name)
+						t.Errorf("group label %q is longer than %d bytes", name, maxGroupBytes)
 					}
 				case f.GetName() == "keelson_keyspace_bytes" && one.Label[1].GetValue() == "live":
 					live += one.Gauge.GetValue()
@@ -37,7 +37,7 @@ func TestUsage(t *testing.T) {
 		return groups, live
 	}
 	if n, _ := count(); n != 0 {
-		t.Errorf("%d groups before the first count", n)
+		t.Errorf("got %d groups before the first count, want 0", n)
 	}
 	last = &keelsonv1.UsageResponse{Total: &keelsonv1.UsageGroup{}}
 	add := func(name string) {
@@ -53,6 +53,6 @@ func TestUsage(t *testing.T) {
 		add(fmt.Sprint(i))
 	}
 	if n, live := count(); n > usageGroups+1 || n < usageGroups-2 || live != 1040 {
-		t.Errorf("%d groups, %v bytes", n, live)
+		t.Errorf("got %d groups and %v live bytes, want about %d and 1040", n, live, usageGroups)
 	}
 }

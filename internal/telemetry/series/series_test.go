@@ -31,7 +31,7 @@ func TestQuantilesAreWithinAQuarter(t *testing.T) {
 	l.Observe(-time.Second)
 	l.Observe(1000 * time.Hour)
 	if c := l.Counts(); !math.IsNaN(c.quantile(&c, .5)) {
-		t.Error("a time without requests has a latency")
+		t.Error("the median latency of an interval without requests is a number, want NaN")
 	}
 }
 
@@ -44,7 +44,8 @@ func TestWindowsAreBounded(t *testing.T) {
 		a := r.Answer(&keelsonv1.SeriesRequest{Names: []string{"puts", "unknown"}, StepMs: step})
 		if len(a.Series) != 1 || len(a.Series[0].Values) != length || a.Series[0].Values[7] != 10 ||
 			len(a.Events) != maxEvents {
-			t.Errorf("step %d: %.300v", step, a)
+			t.Errorf("step %d: got %.300v, want one series of %d values with 10 at index 7, and %d events",
+				step, a, length, maxEvents)
 		}
 	}
 }
@@ -64,7 +65,7 @@ func TestIrregularSamples(t *testing.T) {
 			r.Add(&Sample{Time: start.Add(time.Duration(ms) * time.Millisecond), Keys: float64(i)})
 		}
 		if got := fmt.Sprint(r.Answer(&keelsonv1.SeriesRequest{Names: []string{"keys"}}).Series[0].Values); got != c.want {
-			t.Errorf("%s: %s, want %s", name, got, c.want)
+			t.Errorf("%s: values = %s, want %s", name, got, c.want)
 		}
 	}
 }

@@ -53,11 +53,13 @@ func TestHotKeys(t *testing.T) {
 	for i, k := range a.Keys {
 		if k.Name != fmt.Sprintf("/registry/pods/shop/%08d", i) ||
 			math.Abs(float64(k.Requests-want[uint64(i)])) > 0.1*float64(want[uint64(i)]) {
-			t.Errorf("%d: %v, want %d", i, k, want[uint64(i)])
+			t.Errorf("hot key %d = %v, want the pod of that number with %d requests, within 10%%",
+				i, k, want[uint64(i)])
 		}
 	}
 	if len(a.Keys) != 10 || len(a.Groups) != 1 || a.Groups[0].Name != "pods" || a.Total.Puts != 2_000_000 {
-		t.Errorf("%d keys, groups %v, %v", len(a.Keys), a.Groups, a.Total)
+		t.Errorf("got %d keys, groups %v and total %v; want 10 keys, only group pods and 2000000 puts",
+			len(a.Keys), a.Groups, a.Total)
 	}
 }
 
@@ -71,7 +73,7 @@ func TestNoFalseFacts(t *testing.T) {
 	found := rows{}
 	s.collect(found)
 	if len(found) != 1 || found["large"].counts[cpuNanos] != 1_000_000 {
-		t.Errorf("%v", found)
+		t.Errorf("collected rows = %v, want only \"large\" with 1ms of CPU time", found)
 	}
 }
 
@@ -91,11 +93,11 @@ func TestSketchBound(t *testing.T) {
 	}
 	for key, n := range missing {
 		if n < 0 || n > total/sketchSize {
-			t.Errorf("%s: %d of %d are missing", key, n, total)
+			t.Errorf("key %s: undercounted by %d of a total of %d, want 0 to %d", key, n, total, total/sketchSize)
 		}
 	}
 	if len(s.byHash) != sketchSize {
-		t.Errorf("%d counters", len(s.byHash))
+		t.Errorf("the sketch has %d counters, want %d", len(s.byHash), sketchSize)
 	}
 }
 
@@ -115,7 +117,7 @@ func TestShares(t *testing.T) {
 		a := m.top(10)
 		for _, rows := range [][]*keelsonv1.Work{a.Clients, a.Groups} {
 			if ratio := float64(rows[0].CpuUs) / float64(rows[1].CpuUs); ratio < 9 || ratio > 11 {
-				t.Errorf("%d requests a connection: %v", perConn, rows)
+				t.Errorf("%d requests per connection: rows = %v, want a CPU time ratio of 9 to 11", perConn, rows)
 			}
 		}
 	}
@@ -148,7 +150,8 @@ func TestSpentOn(t *testing.T) {
 			SlowCall{Writes: true, Arrived: at, Agreed: at.Add(1000 * ms), Answered: at.Add(1007 * ms), Sent: at.Add(1007 * ms)},
 		)
 		if s := m.Slow(1)[0]; s.SyncingUs != c.want.Microseconds() || s.SyncingUs+s.RaftUs != 1e6 || s.ApplyingUs != 7000 {
-			t.Errorf("%s: %v", name, s)
+			t.Errorf("%s: slow call = %v, want %v of syncing, 1s of syncing and raft together, and 7ms of applying",
+				name, s, c.want)
 		}
 	}
 }
@@ -177,15 +180,16 @@ func TestClients(t *testing.T) {
 	if len(a.Clients) != 2 || a.Clients[0].Name != "busy" || a.Clients[0].Puts != 30_000 || a.Clients[1].Puts != 3000 ||
 		a.Clients[1].WrittenBytes != 300_000 ||
 		a.Seconds != 20 {
-		t.Errorf("%v", a)
+		t.Errorf("top(10) = %v, want 20s with 30000 puts from busy and 3000 (300000 bytes) from another client",
+			a)
 	}
 	m.rotate()
 	if b := m.top(10); b.Clients[0].Puts != 30_000 || len(b.Keys) != 1 {
-		t.Errorf("%v", b)
+		t.Errorf("top(10) after one rotation = %v, want the same 30000 puts and 1 key", b)
 	}
 	m.rotate()
 	if b := m.top(10); len(b.Clients)+len(b.Keys)+len(b.Groups) != 0 || b.Total.Requests != 0 {
-		t.Errorf("after a minute: %v", b)
+		t.Errorf("top(10) after a minute = %v, want it empty", b)
 	}
 }
 
@@ -205,19 +209,20 @@ func TestBounds(t *testing.T) {
 		c.Close()
 	}
 	if n := len(m.current.clients); n > maxClients || len(m.conns) != 0 {
-		t.Errorf("%d clients, %d connections", n, len(m.conns))
+		t.Errorf("%d clients and %d connections are tracked, want at most %d and 0", n, len(m.conns), maxClients)
 	}
 	if a := m.top(
 		2,
 	); a.Clients[0].Name != Others || a.Clients[1].Name != "3000" || a.Total.Puts != 5000 ||
 		a.Total.Slow != 5000 {
-		t.Errorf("%v", a)
+		t.Errorf("top(2) = %v, want the others' row, then client 3000, and 5000 slow puts in total", a)
 	}
 	if all := m.Slow(1 << 30); len(all) != ringSize || all[0].Request != "put 4999" || all[255].Request != "put 4744" {
-		t.Errorf("%d %v", len(all), all[0])
+		t.Errorf("Slow returned %d calls starting with %v, want %d from put 4999 down to put 4744",
+			len(all), all[0], ringSize)
 	}
 	if all := m.Slow(2); len(all) != 2 {
-		t.Errorf("%v", all)
+		t.Errorf("Slow(2) = %v, want 2 calls", all)
 	}
 }
 
@@ -236,7 +241,7 @@ func TestNoAllocations(t *testing.T) {
 	all()
 	all()
 	if n := testing.AllocsPerRun(10, all); n > 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations per run, want 0", n)
 	}
 }
 

@@ -71,7 +71,7 @@ func TestGroups(t *testing.T) {
 			`=1 "\x1b[2J/"=1 "\xff\xfe"=1 "line\nline"=1 ` + strings.Repeat("x", 512) + "...=1"},
 	} {
 		if got := groupsOf(c.r, c.keys...); got != c.want {
-			t.Errorf("%v:\n%s, want\n%s", c.r, got, c.want)
+			t.Errorf("groups for request %v:\n%s\nwant:\n%s", c.r, got, c.want)
 		}
 	}
 }
@@ -89,7 +89,7 @@ func TestBounds(t *testing.T) {
 		want += s.Live
 		tally.Add(fmt.Appendf(nil, "%08d", i), s)
 		if len(tally.groups) > maxCounted {
-			t.Fatalf("%d groups", len(tally.groups))
+			t.Fatalf("the tally holds %d groups, want at most %d", len(tally.groups), maxCounted)
 		}
 	}
 	var a keelsonv1.UsageResponse
@@ -103,7 +103,8 @@ func TestBounds(t *testing.T) {
 	}
 	if len(a.Groups) != maxReported+1 || a.Groups[maxReported].Name != others || a.Groups[10].LiveBytes != 1005 ||
 		a.Groups[11].LiveBytes != 10 {
-		t.Errorf("%d groups, %v, %v", len(a.Groups), a.Groups[10], a.Groups[11])
+		t.Errorf("got %d groups with [10] = %v and [11] = %v; want %d (others last), 1005 and 10 live bytes",
+			len(a.Groups), a.Groups[10], a.Groups[11], maxReported+1)
 	}
 }
 
@@ -112,7 +113,7 @@ func TestLargestKeys(t *testing.T) {
 	for i := range 1000 {
 		tally.Add(fmt.Appendf(nil, "%04d", i), Sizes{Live: int64(i * 7 % 1000), History: 1, Versions: 2})
 		if len(tally.keys) > 6 {
-			t.Fatalf("%d keys", len(tally.keys))
+			t.Fatalf("the tally holds %d keys, want at most 6", len(tally.keys))
 		}
 	}
 	var a keelsonv1.UsageResponse
@@ -121,6 +122,6 @@ func TestLargestKeys(t *testing.T) {
 		a.Groups[2].LiveBytes != 997 ||
 		a.Groups[0].Name != "0857" ||
 		a.Total.Keys != 999 {
-		t.Errorf("%v", &a)
+		t.Errorf("usage = %v, want the 3 largest of 999 keys, starting with 0857", &a)
 	}
 }

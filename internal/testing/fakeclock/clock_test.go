@@ -37,10 +37,10 @@ func TestFakeTimerFiresOnceAtItsDueTime(t *testing.T) {
 	clk.Advance(time.Hour)
 	wantFired(t, tm.C(), time.Time{})
 	if got := clk.Now(); !got.Equal(epoch().Add(7*time.Second + time.Hour)) {
-		t.Fatalf("clock stands at %v", got)
+		t.Fatalf("Now() = %v, want 1h0m7s after the epoch", got)
 	}
 	if tm.Stop() {
-		t.Fatal("a timer that fired and was read is stopped as if active")
+		t.Fatal("Stop of a timer that fired and was read = true, want false")
 	}
 }
 
@@ -49,7 +49,7 @@ func TestFakeTimerNotPositiveFiresAtOnce(t *testing.T) {
 	wantFired(t, clk.NewTimer(0).C(), epoch())
 	wantFired(t, clk.NewTimer(-time.Second).C(), epoch())
 	if n := clk.Waiters(); n != 0 {
-		t.Fatalf("%d waiters left", n)
+		t.Fatalf("Waiters() = %d, want 0", n)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestFakeFiresInOrder(t *testing.T) {
 		{tick.C(), 4 * time.Second},
 	} {
 		if !clk.AdvanceToNext() {
-			t.Fatalf("step %d: nothing armed", i)
+			t.Fatalf("step %d: AdvanceToNext() = false, want true", i)
 		}
 		if now := clk.Now(); !now.Equal(epoch().Add(want.at)) {
 			t.Fatalf("step %d: clock at %v, want %v", i, now.Sub(epoch()), want.at)
@@ -133,7 +133,7 @@ func TestFakeSetBackFiresNothing(t *testing.T) {
 func TestFakeTickerRefusesBadInterval(t *testing.T) {
 	defer func() {
 		if recover() == nil {
-			t.Fatal("a ticker without an interval was made")
+			t.Fatal("creating a ticker without an interval did not panic")
 		}
 	}()
 	New(epoch()).NewTicker(0)
@@ -163,10 +163,10 @@ func TestFakeBlockUntilGivesUp(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := clk.BlockUntilContext(ctx, 1); !errors.Is(err, context.Canceled) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("BlockUntilContext with a canceled context: got error %v, want %v", err, context.Canceled)
 	}
 	clk.NewTimer(time.Second) // must not wake the blocker that gave up
 	if err := clk.BlockUntilContext(ctx, 1); err != nil {
-		t.Fatalf("reached already, got %v", err)
+		t.Fatalf("BlockUntilContext with the count already reached = %v, want nil", err)
 	}
 }

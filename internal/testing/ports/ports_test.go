@@ -12,7 +12,7 @@ func TestReserve(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := reserve(addr); err == nil {
-		t.Error("it is reserved twice")
+		t.Errorf("reserving %v a second time succeeded, want an error", addr)
 	}
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -23,6 +23,6 @@ func TestReserve(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := reserve(addr); err == nil {
-		t.Error("it is reserved while a server listens")
+		t.Error("reserve succeeded while a server listens on the port, want an error")
 	}
 }

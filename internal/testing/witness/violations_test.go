@@ -171,7 +171,7 @@ var violations = []struct {
 // TestCheckersFind checks that each checker finds its violations, and that a good record has none.
 func TestCheckersFind(t *testing.T) {
 	if p := verdictOn(goodRecord()); len(p) > 0 {
-		t.Fatalf("the good history: %s", strings.Join(p, "\n"))
+		t.Fatalf("got violations in a correct history, want none:\n%s", strings.Join(p, "\n"))
 	}
 	for _, v := range violations {
 		t.Run(v.name, func(t *testing.T) {
@@ -218,7 +218,7 @@ func TestUnknownOutcomes(t *testing.T) {
 		r := goodRecord()
 		change(r)
 		if p := verdictOn(r); len(p) > 0 {
-			t.Errorf("%s: %s", name, strings.Join(p, "\n"))
+			t.Errorf("%s: got violations, want none:\n%s", name, strings.Join(p, "\n"))
 		}
 	}
 	r := goodRecord()
@@ -229,7 +229,7 @@ func TestUnknownOutcomes(t *testing.T) {
 		"\n",
 	); !strings.Contains(p, "before the call") ||
 		!strings.Contains(p, "not linearizable") {
-		t.Errorf("a write known before its call: %s", p)
+		t.Errorf("verdict on a write observed before its call = %q, want \"not linearizable\"", p)
 	}
 }
 
@@ -238,7 +238,7 @@ func TestPicture(t *testing.T) {
 	r, dir := goodRecord(), t.TempDir()
 	violations[0].change(r)
 	if p, _ := checkRegisters(r, 10*time.Second, dir); p == "" {
-		t.Error("nothing found")
+		t.Error("checkRegisters found no violation, want one")
 	}
 	if _, err := os.Stat(filepath.Join(dir, "porcupine.html")); err != nil {
 		t.Error(err)
@@ -252,10 +252,10 @@ func TestMembersThatDiffer(t *testing.T) {
 	}
 	r.End.Members = []MemberEnd{{Name: "m0", Hash: 1}, {Name: "m1", Hash: 1}}
 	if p := CheckEnd(r); len(p) > 0 {
-		t.Error(p)
+		t.Errorf("CheckEnd with equal hashes = %q, want no violations", p)
 	}
 	r.End.Members[1].Hash = 2
 	if p := CheckEnd(r); len(p) != 1 {
-		t.Errorf("members with different hashes: %q", p)
+		t.Errorf("CheckEnd with different hashes = %q, want 1 violation", p)
 	}
 }

@@ -33,7 +33,7 @@ func compare(t *testing.T, what string, value []byte, object any) {
 	t.Helper()
 	o, err := kubetypes.Decode(value, kubetypes.Options{ManagedFields: true, SecretData: true})
 	if err != nil {
-		t.Fatalf("%s: %v", what, err)
+		t.Fatalf("Decode(%s): %v", what, err)
 	}
 	if got, want := string(must(o.YAML())), string(must(yaml.Marshal(object))); got != want || o.UnknownFields > 0 {
 		t.Fatalf("%s as %s, %d unknown fields:\n%s", what, o.Encoding, o.UnknownFields, cmp.Diff(want, got))

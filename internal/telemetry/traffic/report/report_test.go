@@ -32,7 +32,7 @@ func TestSum(t *testing.T) {
 	a := Sum([]*topResponse{member(30), member(60), {}})
 	if w := a.Clients[2]; a.Seconds != 60 || a.Total.Puts != 200*60 || w.Puts != 200*60 || w.Watchers != 14 ||
 		a.SingleKeyLeases != 5 {
-		t.Error(a)
+		t.Errorf("Sum = %v, want 60 seconds, 12000 puts, 14 watchers and 5 single-key leases", a)
 	}
 }
 
@@ -43,7 +43,7 @@ func TestSumHasAllFields(t *testing.T) {
 		if f := fields.Get(i); f.Kind() == protoreflect.Int64Kind {
 			w.ProtoReflect().Set(f, protoreflect.ValueOfInt64(1))
 			if Sum([]*topResponse{{Total: w}, {Total: w}}).Total.ProtoReflect().Get(f).Int() != 2 {
-				t.Errorf("%s is not added up", f.Name())
+				t.Errorf("Sum does not add up field %s", f.Name())
 			}
 		}
 	}
@@ -83,7 +83,7 @@ func TestNotes(t *testing.T) {
 		{join(Notes(idle)...), ""},
 	} {
 		if got, want := c[0], c[1]; !strings.HasPrefix(got, want) || want == "" && got != "" {
-			t.Errorf("%d: %q, want %q", i, got, want)
+			t.Errorf("case %d: note = %q, want prefix %q", i, got, want)
 		}
 	}
 }
@@ -168,7 +168,7 @@ func TestText(t *testing.T) {
 		golden.File(t, fmt.Sprintf("testdata/%d.txt", width), text)
 		for line := range strings.SplitSeq(text, "\n") {
 			if utf8.RuneCountInString(line) > width {
-				t.Errorf("more than %d columns: %s", width, line)
+				t.Errorf("line is wider than %d columns: %s", width, line)
 			}
 		}
 	}
