@@ -44,8 +44,8 @@ func (m *Member) runAdmission(ctx context.Context) {
 	})
 }
 
-// answerBytes returns the value for server.Config.ResponseBudget.
-func (m *Member) answerBytes() int64 {
+// responseBudget returns the value for server.Config.ResponseBudget.
+func (m *Member) responseBudget() int64 {
 	if !m.cfg.Admission.Fair {
 		return server.DefaultResponseBudget
 	}

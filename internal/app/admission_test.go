@@ -191,21 +191,21 @@ func TestAdmissionIsReported(t *testing.T) {
 			}
 		}
 		pass(2 * time.Second)
-		if used := m.Server.Queues.Report(time.Now()).MemoryUsed; used != 0.75 || m.answerBytes() != 16<<20 {
-			t.Errorf("%v of the memory is used, responses may hold %d bytes", used, m.answerBytes())
+		if used := m.Server.Queues.Report(time.Now()).MemoryUsed; used != 0.75 || m.responseBudget() != 16<<20 {
+			t.Errorf("%v of the memory is used, responses may hold %d bytes", used, m.responseBudget())
 		}
 		all, err := registry.Gather()
 		must(t, err)
-		var refused float64
+		var rejected float64
 		for _, f := range all {
 			for _, series := range f.Metric {
 				if f.GetName() == "keelson_admission_refused_total" {
-					refused += series.Counter.GetValue()
+					rejected += series.Counter.GetValue()
 				}
 			}
 		}
-		if lines := logs.FilterMessageSnippet("rejected a request").Len(); refused != 2 || lines != 1 {
-			t.Errorf("%v refusals in the metrics, %d in the log", refused, lines)
+		if lines := logs.FilterMessageSnippet("rejected a request").Len(); rejected != 2 || lines != 1 {
+			t.Errorf("%v refusals in the metrics, %d in the log", rejected, lines)
 		}
 	})
 }

@@ -13,7 +13,7 @@ func admissionCollector(c *admission.Controller) prometheus.Collector {
 	}
 	waits := desc("keelson_admission_wait_seconds", "Time spent in the queue by requests that had to wait.", "lane")
 	queued := desc("keelson_admission_queued", "Number of requests waiting in the queue.", "lane")
-	refused := desc(
+	rejected := desc(
 		"keelson_admission_refused_total",
 		"Total number of requests rejected because of a backlog or a limit.",
 		"lane",
@@ -31,9 +31,9 @@ func admissionCollector(c *admission.Controller) prometheus.Collector {
 			}
 			out <- prometheus.MustNewConstHistogram(waits, uint64(t.Waits.Count), t.Waits.Sum.Seconds(), buckets, lane)
 			out <- prometheus.MustNewConstMetric(queued, prometheus.GaugeValue, float64(t.Queued), lane)
-			for reason, n := range t.Refused {
+			for reason, n := range t.Rejected {
 				label := admission.Reason(reason).String()
-				out <- prometheus.MustNewConstMetric(refused, prometheus.CounterValue, float64(n), lane, label)
+				out <- prometheus.MustNewConstMetric(rejected, prometheus.CounterValue, float64(n), lane, label)
 			}
 		}
 		value := 0.0

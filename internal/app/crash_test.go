@@ -337,8 +337,8 @@ func TestManyWritersPowerCut(t *testing.T) {
 	t.Logf("%d power cuts", len(moments))
 }
 
-// TestRefusedIsKnown checks that the errors that the tests above compare are the real ones.
-func TestRefusedIsKnown(t *testing.T) {
+// TestRejectedIsKnown checks that the errors that the tests above compare are the real ones.
+func TestRejectedIsKnown(t *testing.T) {
 	ref := newReference(t)
 	err := ref.apply(request{8, &pb.LeaseGrantRequest{ID: 1, TTL: 10}})
 	must(t, err)

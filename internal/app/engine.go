@@ -148,7 +148,7 @@ type watches struct {
 	s   *server.Server
 }
 
-func (w watches) Refusal(ctx context.Context, keys base.KeyRange) string {
+func (w watches) Rejection(ctx context.Context, keys base.KeyRange) string {
 	return w.s.WatchRejection(ctx, keys)
 }
 

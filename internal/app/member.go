@@ -319,7 +319,7 @@ func (m *Member) build() (err error) {
 		Admission: admission.Config{Fair: m.cfg.Admission.Fair, MaxQueueTime: m.cfg.Admission.MaxQueueTime,
 			Processors: runtime.GOMAXPROCS(0), HideKeys: !m.cfg.LogKeys, Writes: m.out.Sizes.WindowWrites,
 			OnContention: m.out.OnContention},
-		ResponseBudget: m.answerBytes(),
+		ResponseBudget: m.responseBudget(),
 	})
 	m.replica, err = m.newReplica()
 	if err != nil {

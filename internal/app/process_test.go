@@ -166,7 +166,7 @@ func TestExitsBeforeLogging(t *testing.T) {
 	}
 }
 
-func TestRefusedConfiguration(t *testing.T) {
+func TestRejectedConfiguration(t *testing.T) {
 	p := newProc("--listen-client-urls=http://127.0.0.1:1")
 	if exit := p.run(); exit.Code != 1 {
 		t.Errorf("got %+v, want exit code 1", exit)

@@ -61,7 +61,7 @@ func (a activity) Series(ctx context.Context, r *keelsonv1.SeriesRequest) (*keel
 	if a.m.series == nil {
 		return nil, errs.New(errs.FailedPrecondition, "this member keeps no series: it runs with --usage-metrics=false")
 	}
-	out := a.m.series.Answer(r)
+	out := a.m.series.Query(r)
 	out.MemberId = uint64(a.m.ID())
 	return out, nil
 }

@@ -74,9 +74,9 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-// TestRefusals checks the message and the exit code for each invalid configuration. Code 2 means an immediate
+// TestRejections checks the message and the exit code for each invalid configuration. Code 2 means an immediate
 // exit, and code 1 an exit through "failed to verify flags".
-func TestRefusals(t *testing.T) {
+func TestRejections(t *testing.T) {
 	for _, row := range []struct {
 		args, file string
 		env        []string

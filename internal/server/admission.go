@@ -55,8 +55,8 @@ func (s *Server) wakeIf(wrote bool) {
 	}
 }
 
-// withReason returns an error that reaches the client as err, with the *admission.Refusal in a trailer.
-func withReason(err *errs.Error, refusal error) error { return fmt.Errorf("%w: %w", err, refusal) }
+// withReason returns an error that reaches the client as err, with the *admission.Rejection in a trailer.
+func withReason(err *errs.Error, rejection error) error { return fmt.Errorf("%w: %w", err, rejection) }
 
 // firstKey returns the first key of a write, or nil if the write has no keys.
 func firstKey(kind wire.Kind, body []byte) []byte {
@@ -106,15 +106,15 @@ func (s *Server) queue(w *waiter) error {
 // Start implements admission.Request.
 func (w *waiter) Start() error { return w.rep.Queue(&w.prop) }
 
-// Refuse implements admission.Request.
-func (w *waiter) Refuse(err error) { w.prop.Refused(err) }
+// Reject implements admission.Request.
+func (w *waiter) Reject(err error) { w.prop.Rejected(err) }
 
 // Describe implements admission.Request.
 func (w *waiter) Describe() string { return admission.Describe(w.kind.String(), w.key) }
 
-// refusal returns the error that the client gets for a write that will never enter the log.
-func (w *waiter) refusal(err error) error {
-	var why *admission.Refusal
+// rejection returns the error that the client gets for a write that will never enter the log.
+func (w *waiter) rejection(err error) error {
+	var why *admission.Rejection
 	switch {
 	case !errors.As(err, &why):
 		return proposalError(err)
@@ -158,7 +158,7 @@ type readStep struct {
 }
 
 func (t *readStep) Start() error     { t.done <- nil; return nil }
-func (t *readStep) Refuse(err error) { t.done <- err }
+func (t *readStep) Reject(err error) { t.done <- err }
 func (t *readStep) Describe() string { return admission.Describe("Range", t.key) }
 
 // takeSlot waits for a read slot. The caller must call release after the step, even if takeSlot returns an

@@ -79,7 +79,7 @@ func TestModestClientPassesBacklog(t *testing.T) {
 	}
 }
 
-func TestRefusedWritesAreNotApplied(t *testing.T) {
+func TestRejectedWritesAreNotApplied(t *testing.T) {
 	f := newFixture(t, true, nil)
 	calls, ids, greedy, resume := f.backlog()
 	kube := toldAt(greedy)

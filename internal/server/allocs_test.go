@@ -20,7 +20,7 @@ type quietCompletion struct {
 	from *peer.Peer
 }
 
-func (c *quietCompletion) Answer(_ []byte, _ *wire.Frame, err error) {
+func (c *quietCompletion) Respond(_ []byte, _ *wire.Frame, err error) {
 	if err != nil {
 		c.err = err
 	}

@@ -22,7 +22,7 @@ import (
 //	-------------------       ----------------------
 //	PutAsync  LeaseGrantAsync ...
 //	Submit ------------------> apply, publish
-//	                           Answer  Answer ...
+//	                           Respond  Respond ...
 //	                           Flush of each Flusher
 //
 // Each request gets exactly one response: its outcome, an error from Abandon, a timeout (see sweep.go), or
@@ -110,7 +110,7 @@ func (s *Server) proposerNow(kind wire.Kind, body []byte, c Completion) (who aut
 	if err != nil {
 		return who, err
 	}
-	err = s.cfg.Machine.Refusal(who, kind, body)
+	err = s.cfg.Machine.Authorize(who, kind, body)
 	if err != nil && !s.linearNow() {
 		err = auth.ErrAhead // this member may not have applied a permission grant yet
 	}
@@ -147,7 +147,7 @@ func (s *Server) finish(w *waiter, out outcome, now time.Time) Flusher {
 	if out.src != nil {
 		w.to.RespondFrom(out.src)
 	} else {
-		w.to.Answer(out.msg, out.frame, out.err)
+		w.to.Respond(out.msg, out.frame, out.err)
 	}
 	return flusher
 }

@@ -57,7 +57,7 @@ func (c *told) Peer() *peer.Peer {
 
 func newTold() *told { return &told{got: make(chan reply, 8), flusher: &flushes{}} }
 
-func (c *told) Answer(msg []byte, large *wire.Frame, err error) {
+func (c *told) Respond(msg []byte, large *wire.Frame, err error) {
 	if large != nil {
 		msg = large.Bytes()
 	}
@@ -70,7 +70,7 @@ func (c *told) Answer(msg []byte, large *wire.Frame, err error) {
 func (c *told) RespondFrom(src RangeSource) {
 	defer src.Close()
 	msg, err := io.ReadAll(src)
-	c.Answer(msg, nil, err)
+	c.Respond(msg, nil, err)
 }
 
 func (c *told) Keep(raw []byte) {
@@ -414,9 +414,9 @@ func TestReadAllocations(t *testing.T) {
 	}
 }
 
-// TestFailedBatchIsAnswered checks that when an entry fails, the requests applied earlier in its batch get an
+// TestFailedBatchGetsResponses checks that when an entry fails, the requests applied earlier in its batch get an
 // error.
-func TestFailedBatchIsAnswered(t *testing.T) {
+func TestFailedBatchGetsResponses(t *testing.T) {
 	f := newFixture(t, true, nil)
 	c := newTold()
 	w := f.waiters.new()

@@ -427,9 +427,9 @@ func TestRightsComeBack(t *testing.T) {
 	must(t, result(c, "an asynchronous read", async.got).err)
 }
 
-// TestRefusedCallersCostNothing checks that a request without permission gets the same error as if it were
+// TestRejectedCallersCostNothing checks that a request without permission gets the same error as if it were
 // applied, but is not proposed.
-func TestRefusedCallersCostNothing(t *testing.T) {
+func TestRejectedCallersCostNothing(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
 	enableAuth(t, f.Server)
 	ann := login(t, f.Server, "ann", "a")

@@ -399,9 +399,9 @@ func snapshotAt(index, term uint64) *raftpb.Snapshot {
 	}
 }
 
-// TestInstallRefused checks that a snapshot that was not received cannot be installed. The member stops
+// TestInstallRejected checks that a snapshot that was not received cannot be installed. The member stops
 // before anything has changed.
-func TestInstallRefused(t *testing.T) {
+func TestInstallRejected(t *testing.T) {
 	f := newFixture(t, true, nil)
 	var err error
 	must(t, f.OnApply(t.Context(), func() { err = f.Install(snapshotAt(1000, 9)) }))

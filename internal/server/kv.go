@@ -163,7 +163,7 @@ func nextChunk(keys, size, target int) int {
 // readError converts the error of a read. Rejections are returned unchanged. Storage errors are also reported
 // to the member, because they must never look like an empty response.
 func (s *Server) readError(err error) error {
-	if _, ok := errors.AsType[*admission.Refusal](err); ok {
+	if _, ok := errors.AsType[*admission.Rejection](err); ok {
 		return err // with its reason
 	}
 	return s.fault.check(err)

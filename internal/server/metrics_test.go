@@ -214,8 +214,8 @@ func (o onPut) Operation(puts, _, _, _ int, _ int64) {
 	}
 }
 
-// TestCountedBeforeAnswered checks that a put is counted before it gets its response or can be read.
-func TestCountedBeforeAnswered(t *testing.T) {
+// TestCountedBeforeResponse checks that a put is counted before it gets its response or can be read.
+func TestCountedBeforeResponse(t *testing.T) {
 	var f *fixture
 	c, visible := newTold(), make(chan bool, 1)
 	f = newFixture(t, true, func(cfg *Config) {

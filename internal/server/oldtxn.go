@@ -26,7 +26,7 @@ func (s *Server) checkRevisions(ctx context.Context, r *wire.TxnRequest) error {
 	if err != nil {
 		return err
 	}
-	if err := s.cfg.Machine.Refusal(who, wire.KindTxn, r.Raw); err != nil {
+	if err := s.cfg.Machine.Authorize(who, wire.KindTxn, r.Raw); err != nil {
 		return err
 	}
 	v := s.kv.View()

@@ -84,9 +84,9 @@ func TestIDs(t *testing.T) {
 	}
 }
 
-// TestUnreadAnswersOfClients checks that a client waits only for its own responses. It waits sooner while
+// TestDeferredResponsesOfClients checks that a client waits only for its own responses. It waits sooner while
 // all clients together exceed the total, and is never rejected.
-func TestUnreadAnswersOfClients(t *testing.T) {
+func TestDeferredResponsesOfClients(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	over, end := context.WithCancel(ctx)

@@ -33,8 +33,8 @@ func (s *Server) Quick(ents []*pb.Entry) bool {
 
 var _ replica.QuickMachine = (*Server)(nil)
 
-// Room returns how many bytes the revision log can still take. See space.Manager.
-func (s *Server) Room() (bytes int64, plenty bool) { return s.Space.Room() }
+// FreeSpace returns how many bytes the revision log can still take. See space.Manager.
+func (s *Server) FreeSpace() (bytes int64, plenty bool) { return s.Space.FreeSpace() }
 
 // Weight estimates how many bytes an entry needs in the revision log.
 func (s *Server) Weight(data []byte) int64 { return s.Space.Weight(data) }

@@ -88,7 +88,7 @@ func New(cfg Config) *Server {
 		failed:        make(chan error, 1),
 	}
 	s.Queues = admission.New(cfg.Admission, cfg.Clock.Now())
-	s.waiters = newWaiters(s.refused)
+	s.waiters = newWaiters(s.rejected)
 	if s.cfg.Tokens == nil {
 		s.cfg.Tokens = auth.Nobody{}
 	}
@@ -170,10 +170,10 @@ type fault struct {
 }
 
 func (f *fault) check(err error) error {
-	var refusal *errs.Error
+	var rejection *errs.Error
 	switch {
-	case errors.As(err, &refusal):
-		return refusal
+	case errors.As(err, &rejection):
+		return rejection
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return lifecycle.ContextError(err)
 	case errors.Is(err, vfs.ErrNoSpace): // nothing is damaged, and a retry may succeed

@@ -70,9 +70,9 @@ func TestSlowEntryIsLogged(t *testing.T) {
 	}
 }
 
-// TestRefusedEntryIsLogged checks that rejected requests are logged, except for a compaction to a revision that is
+// TestRejectedEntryIsLogged checks that rejected requests are logged, except for a compaction to a revision that is
 // already compacted.
-func TestRefusedEntryIsLogged(t *testing.T) {
+func TestRejectedEntryIsLogged(t *testing.T) {
 	f, lines := observed(t, nil)
 	if _, err := f.Leases.LeaseRevoke(
 		t.Context(),

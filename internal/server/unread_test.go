@@ -35,8 +35,8 @@ func (f *fixture) fill(keys, size int) {
 	}
 }
 
-// TestUnreadAnswers checks that the response to a write is the same on all paths, whatever its size.
-func TestUnreadAnswers(t *testing.T) {
+// TestDeferredResponses checks that the response to a write is the same on all paths, whatever its size.
+func TestDeferredResponses(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.ResponseBudget = 64 << 20 })
 	for _, size := range []int{10, 30 << 10} {
 		f.fill(20, size)
@@ -88,9 +88,9 @@ func TestUnreadAnswers(t *testing.T) {
 	}
 }
 
-// TestManyLargeAnswers checks that only a few responses of a batch are built in memory, and that the rest are
+// TestManyLargeResponses checks that only a few responses of a batch are built in memory, and that the rest are
 // streamed.
-func TestManyLargeAnswers(t *testing.T) {
+func TestManyLargeResponses(t *testing.T) {
 	f := newFixture(t, true, nil)
 	const size, puts = 900 << 10, 32
 	f.fill(1, size)
@@ -161,16 +161,16 @@ func TestStoredBytes(t *testing.T) {
 	}
 }
 
-// TestTooLargeAnswer checks that a small write whose response exceeds the maximum message size takes effect,
+// TestTooLargeResponse checks that a small write whose response exceeds the maximum message size takes effect,
 // and then fails with etcd's error before anything is read.
-func TestTooLargeAnswer(t *testing.T) {
+func TestTooLargeResponse(t *testing.T) {
 	f := newFixture(t, true, nil)
 	f.fill(24, 900<<10)
 	ops := []*pb.RequestOp{putOp("~")}
 	for range 127 {
 		ops = append(ops, getAll())
 	}
-	refused := func(how string, err error) {
+	rejected := func(how string, err error) {
 		t.Helper()
 		var e *errs.Error
 		if !errors.As(err, &e) || e.Code != errs.ResourceExhausted || !strings.Contains(e.Text, "larger than max") {
@@ -180,23 +180,23 @@ func TestTooLargeAnswer(t *testing.T) {
 	before := f.revision()
 	write, read := txnRequest(t, &pb.TxnRequest{Success: ops}), txnRequest(t, &pb.TxnRequest{Success: ops[1:]})
 	_, err := caller.Whole(f.Txn(t.Context(), write))
-	refused("a write", err)
+	rejected("a write", err)
 	c := newTold()
 	_, _, err = f.TxnAsync(write, c)
 	must(t, err)
 	f.Submit()
-	refused("an asynchronous write", c.once(t).err)
+	rejected("an asynchronous write", c.once(t).err)
 	if f.revision() != before+2 {
 		t.Error("the writes did not take effect")
 	}
 	_, err = caller.Whole(f.Txn(t.Context(), read))
-	refused("a read", err)
+	rejected("a read", err)
 	_, _, err = f.Txn(t.Context(), read)
-	refused("a read from a source", err)
+	rejected("a read from a source", err)
 }
 
-// TestUnreadAnswerGivenUp checks that if the client cancels, its response is no longer computed.
-func TestUnreadAnswerGivenUp(t *testing.T) {
+// TestDeferredResponseAbandoned checks that if the client cancels, its response is no longer computed.
+func TestDeferredResponseAbandoned(t *testing.T) {
 	w := newWaiters(nil)
 	for _, giveUp := range []func(){func() { w.take(7) }, func() { w.takeAsync(time.Now().Add(time.Hour)) }} {
 		w.put(&waiter{id: 7, to: newTold()})
@@ -211,9 +211,9 @@ func TestUnreadAnswerGivenUp(t *testing.T) {
 	}
 }
 
-// TestUnreadAnswerTooLate checks that a response that is computed while the client cancels releases its
+// TestDeferredResponseTooLate checks that a response that is computed while the client cancels releases its
 // files.
-func TestUnreadAnswerTooLate(t *testing.T) {
+func TestDeferredResponseTooLate(t *testing.T) {
 	w := newWaiters(nil)
 	for name, inOrder := range map[string]func(wt *waiter, respond func()){
 		"made, then given up": func(wt *waiter, respond func()) { respond(); w.giveUp(wt) },

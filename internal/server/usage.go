@@ -85,6 +85,6 @@ func (s *Server) countKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*kee
 	if p, ok := s.times.When(out.CompactRevision); ok {
 		out.CompactUnixMs = p.Time.UnixMilli()
 	}
-	tally.Answer(out)
+	tally.Fill(out)
 	return out, nil
 }

@@ -61,14 +61,14 @@ type waiters struct {
 	}
 	pool sync.Pool
 	// refused is called with the waiter's ID when a proposal is rejected.
-	refused func(id uint64, err error)
+	rejected func(id uint64, err error)
 }
 
 // keepWaiterBytes is the size of the largest request buffer that a pooled waiter keeps.
 const keepWaiterBytes = 4 << 10
 
-func newWaiters(refused func(id uint64, err error)) *waiters {
-	w := &waiters{refused: refused}
+func newWaiters(rejected func(id uint64, err error)) *waiters {
+	w := &waiters{rejected: rejected}
 	for i := range w.shards {
 		w.shards[i].m = make(map[uint64]*waiter)
 	}
@@ -81,7 +81,7 @@ func (w *waiters) new() *waiter {
 		return wt
 	}
 	wt := &waiter{done: make(chan outcome, 1)}
-	wt.prop.Refused = func(err error) { w.refused(wt.id, err) }
+	wt.prop.Rejected = func(err error) { w.rejected(wt.id, err) }
 	return wt
 }
 

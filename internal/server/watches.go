@@ -41,9 +41,9 @@ func watchRejection(who auth.Caller, err error, keys base.KeyRange) string {
 	if err == nil {
 		return ""
 	}
-	var refusal *errs.Error
-	if !errors.As(err, &refusal) {
-		refusal = errs.ErrPermissionDenied
+	var rejection *errs.Error
+	if !errors.As(err, &rejection) {
+		rejection = errs.ErrPermissionDenied
 	}
-	return status.Error(codes.Code(refusal.Code), refusal.Text).Error() // the code has no field of its own
+	return status.Error(codes.Code(rejection.Code), rejection.Text).Error() // the code has no field of its own
 }

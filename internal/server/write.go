@@ -153,7 +153,7 @@ func (s *Server) enqueue(
 	err = s.queue(w)
 	if err != nil && s.waiters.take(id) != nil { // otherwise Stop has already responded
 		s.cfg.Metrics.ProposalPending(-1)
-		return nil, w.refusal(err)
+		return nil, w.rejection(err)
 	}
 	return w, nil
 }
@@ -177,7 +177,7 @@ func (s *Server) proposer(
 	if err == nil {
 		err = mayPropose(who, kind)
 	}
-	if err != nil || s.cfg.Machine.Refusal(who, kind, body) == nil {
+	if err != nil || s.cfg.Machine.Authorize(who, kind, body) == nil {
 		return who, err
 	}
 	// Another member may have acknowledged changes to users, roles or permissions that are not applied here yet.
@@ -186,7 +186,7 @@ func (s *Server) proposer(
 	}
 	who, err = s.callers.Of(ctx)
 	if err == nil {
-		err = s.cfg.Machine.Refusal(who, kind, body)
+		err = s.cfg.Machine.Authorize(who, kind, body)
 	}
 	return who, err
 }
@@ -259,11 +259,11 @@ func (s *Server) givenUp(p *replica.Proposal, cause error, start time.Time) erro
 	return s.leader.TimeoutError(start)
 }
 
-// refused responds to a request whose proposal was rejected.
-func (s *Server) refused(id uint64, err error) {
+// rejected responds to a request whose proposal was rejected.
+func (s *Server) rejected(id uint64, err error) {
 	if w := s.waiters.take(id); w != nil {
 		s.cfg.Metrics.ProposalFailed()
-		out := outcome{err: w.refusal(err)}
+		out := outcome{err: w.rejection(err)}
 		if w.to == nil {
 			w.done <- out
 			return
@@ -278,7 +278,7 @@ func proposalError(err error) error {
 		return errs.ErrRequestTooManyRequests
 	case errors.Is(err, replica.ErrDropped):
 		return errs.ErrProposalDropped
-	case errors.Is(err, replica.ErrNoRoom):
+	case errors.Is(err, replica.ErrNoSpace):
 		return errs.ErrNoSpace
 	case errors.Is(err, replica.ErrLastVoter):
 		return errs.ErrMemberNotEnoughStarted

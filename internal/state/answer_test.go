@@ -92,9 +92,9 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// TestApplyReadsNoAnswers checks that large responses are not read while a transaction or a delete is
+// TestApplyReadsNoResponses checks that large responses are not read while a transaction or a delete is
 // applied, and that only the proposer builds a response at all.
-func TestApplyReadsNoAnswers(t *testing.T) {
+func TestApplyReadsNoResponses(t *testing.T) {
 	f := newFeed(t)
 	const keys, size = 200, 20 << 10
 	for i := range keys {

@@ -106,11 +106,11 @@ func TestEqualMembers(t *testing.T) {
 	}
 }
 
-// TestRefusedChangesNothing checks that a rejected or malformed entry does not change the state.
-func TestRefusedChangesNothing(t *testing.T) {
+// TestRejectedChangesNothing checks that a rejected or malformed entry does not change the state.
+func TestRejectedChangesNothing(t *testing.T) {
 	rng := rand.New(rand.NewPCG(9, 9))
 	f := newFeed(t)
-	refused := 0
+	rejected := 0
 	for i := range 1500 {
 		before := f.hashed()
 		res, err := f.entry(raftpb.EntryNormal, entryBytes(rng))
@@ -118,13 +118,13 @@ func TestRefusedChangesNothing(t *testing.T) {
 		if res.Err == nil {
 			continue
 		}
-		refused++
+		rejected++
 		if after := f.hashed(); after != before {
 			t.Fatalf("entry %d was refused (%v) and changed\n%s\nto\n%s", i, res.Err, before, after)
 		}
 	}
-	if refused < 100 {
-		t.Fatalf("only %d were refused", refused)
+	if rejected < 100 {
+		t.Fatalf("only %d were refused", rejected)
 	}
 }
 

@@ -22,7 +22,7 @@ type Rules struct {
 	Deletes func(body []byte) []base.KeyRange // returns the ranges that may be deleted; each key needs a tombstone
 
 	// The remaining fields determine an entry's result, so they must be the same on all members. They
-	// are evaluated in the order listed. Before a request is proposed, the Refusal method evaluates all of
+	// are evaluated in the order listed. Before a request is proposed, the Authorize method evaluates all of
 	// them except the run field.
 
 	root           bool               // requires the root role

@@ -9,9 +9,9 @@ import (
 // This file defines the permissions that requests need while authentication is enabled. They are checked
 // when an entry is applied, and when a read-only transaction is served without the raft log.
 
-// Refusal returns the error with which a request would currently be rejected because of its caller.
+// Authorize returns the error with which a request would currently be rejected because of its caller.
 // It returns nil if the request is permitted, or if that can only be checked during apply.
-func (m *Machine) Refusal(c auth.Caller, kind wire.Kind, body []byte) error {
+func (m *Machine) Authorize(c auth.Caller, kind wire.Kind, body []byte) error {
 	if c.CheckRoot() == nil { // this also succeeds if authentication is disabled
 		return nil
 	}

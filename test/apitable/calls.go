@@ -106,7 +106,7 @@ func callOptions() []grpc.CallOption {
 }
 
 // unary runs a command that has a single response.
-func (s *scene) unary(ctx context.Context, word, text string) (string, error) {
+func (s *scenario) unary(ctx context.Context, word, text string) (string, error) {
 	switch word {
 	case "raw":
 		return s.raw(text)
@@ -135,7 +135,7 @@ func (s *scene) unary(ctx context.Context, word, text string) (string, error) {
 
 // rangeStream merges the responses, because the API does not define how they are split. Only the last
 // response may carry the header and the totals.
-func (s *scene) rangeStream(text string) (string, error) {
+func (s *scenario) rangeStream(text string) (string, error) {
 	request := &pb.RangeRequest{}
 	if err := prototext.Unmarshal([]byte(text), request); err != nil {
 		return "", err
@@ -183,7 +183,7 @@ func (byteCodec) Unmarshal(data mem.BufferSlice, v any) error {
 }
 
 // raw sends raw bytes as a request. The bytes need not be a valid message.
-func (s *scene) raw(text string) (string, error) {
+func (s *scenario) raw(text string) (string, error) {
 	path, quoted, _ := strings.Cut(text, " ")
 	body, err := strconv.Unquote(quoted)
 	if err != nil {
@@ -209,7 +209,7 @@ func (s *scene) raw(text string) (string, error) {
 
 // rawStream opens a stream, sends either one message of raw bytes or nothing, and returns the stream's status.
 // Use it for streams that fail or that end after a half-close.
-func (s *scene) rawStream(text string) (string, error) {
+func (s *scenario) rawStream(text string) (string, error) {
 	path, quoted, some := strings.Cut(text, " ")
 	ctx, cancel := context.WithTimeout(s.outgoing(), patience)
 	defer cancel()
@@ -251,7 +251,7 @@ type received struct {
 }
 
 // send sends a request on the named stream, opening the stream on first use.
-func (s *scene) send(name, text string) error {
+func (s *scenario) send(name, text string) error {
 	m, _ := streamMethod(name)
 	request := m.request()
 	if err := prototext.Unmarshal([]byte(text), request); err != nil {
@@ -295,7 +295,7 @@ func (st *stream) pump(ctx context.Context) {
 
 // receive waits for n messages. Set sorted when the messages come from several watchers, whose relative order
 // is undefined.
-func (s *scene) receive(name string, n int, sorted bool) ([]string, error) {
+func (s *scenario) receive(name string, n int, sorted bool) ([]string, error) {
 	st := s.streams[name]
 	if st == nil {
 		return nil, fmt.Errorf("stream %s is not open", name)
@@ -328,7 +328,7 @@ func (st *stream) next() (received, error) {
 }
 
 // awaitEnd returns the remaining responses of a stream and its status.
-func (s *scene) awaitEnd(name string) ([]string, error) {
+func (s *scenario) awaitEnd(name string) ([]string, error) {
 	var got []string
 	for {
 		r, err := s.streams[name].next()
@@ -342,7 +342,7 @@ func (s *scene) awaitEnd(name string) ([]string, error) {
 	}
 }
 
-func (s *scene) endText(err error) string {
+func (s *scenario) endText(err error) string {
 	if errors.Is(err, io.EOF) {
 		return "end"
 	}
@@ -351,12 +351,12 @@ func (s *scene) endText(err error) string {
 
 // errorText formats an error for the table. It replaces no-break spaces, which some builds of the
 // protobuf library put into their error messages.
-func (s *scene) errorText(err error) string {
+func (s *scenario) errorText(err error) string {
 	st := status.Convert(err)
 	return s.statusText(st.Code(), st.Message())
 }
 
-func (s *scene) statusText(code codes.Code, message string) string {
+func (s *scenario) statusText(code codes.Code, message string) string {
 	message = strings.ReplaceAll(message, "\u00a0", " ")
 	return fmt.Sprintf("error %v: %s", code, strings.ReplaceAll(message, s.prefix, "~"))
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // http2 does a unary call without a gRPC library, which would refuse to send some of the headers.
-func (s *scene) http2(text string) (string, error) {
+func (s *scenario) http2(text string) (string, error) {
 	path, rest, _ := strings.Cut(text, " ")
 	headers, body, err := quotedPairs(rest)
 	if err != nil {
@@ -78,7 +78,7 @@ func writeRequest(conn net.Conn, framer *http2.Framer, host, path string, header
 }
 
 // readStatus waits for the headers that end the stream, and returns the status.
-func (s *scene) readStatus(framer *http2.Framer) (string, error) {
+func (s *scenario) readStatus(framer *http2.Framer) (string, error) {
 	for {
 		frame, err := framer.ReadFrame()
 		if err != nil {

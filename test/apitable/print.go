@@ -15,7 +15,7 @@ import (
 
 // message prints a response in the format of the table. Fields are sorted by number. Values that
 // depend on the member or the time are replaced with placeholders.
-func (s *scene) message(m proto.Message) string {
+func (s *scenario) message(m proto.Message) string {
 	switch m := m.(type) {
 	case *pb.LeaseTimeToLiveResponse:
 		slices.SortFunc(m.Keys, bytes.Compare) // their order is not defined
@@ -28,10 +28,10 @@ func (s *scene) message(m proto.Message) string {
 	return "empty"
 }
 
-func (s *scene) owns(lease int64) bool { return lease > s.lease && lease < s.lease+16 }
+func (s *scenario) owns(lease int64) bool { return lease > s.lease && lease < s.lease+16 }
 
 // fields prints all fields that are set, including unknown fields.
-func (s *scene) fields(m protoreflect.Message) string {
+func (s *scenario) fields(m protoreflect.Message) string {
 	var out []string
 	all := m.Descriptor().Fields()
 	for i := range all.Len() {
@@ -64,7 +64,7 @@ func (s *scene) fields(m protoreflect.Message) string {
 	return strings.Join(out, " ")
 }
 
-func (s *scene) field(in protoreflect.Message, f protoreflect.FieldDescriptor, value protoreflect.Value) string {
+func (s *scenario) field(in protoreflect.Message, f protoreflect.FieldDescriptor, value protoreflect.Value) string {
 	name := string(f.Name())
 	if text, masked := s.mask(in.Descriptor().Name(), name, value); masked {
 		return name + ":" + text
@@ -91,7 +91,7 @@ func (s *scene) field(in protoreflect.Message, f protoreflect.FieldDescriptor, v
 }
 
 // mask replaces values that depend on the member.
-func (s *scene) mask(in protoreflect.Name, name string, value protoreflect.Value) (text string, masked bool) {
+func (s *scenario) mask(in protoreflect.Name, name string, value protoreflect.Value) (text string, masked bool) {
 	switch {
 	case in == "Member" && name == "ID",
 		in == "AlarmMember" && name == "memberID",
@@ -112,7 +112,7 @@ func (s *scene) mask(in protoreflect.Name, name string, value protoreflect.Value
 }
 
 // header prints a response header, which has all four fields, only the revision, or no fields.
-func (s *scene) header(m protoreflect.Message) string {
+func (s *scenario) header(m protoreflect.Message) string {
 	h := &pb.ResponseHeader{}
 	proto.Merge(h, m.Interface())
 	revision := "0"
@@ -131,7 +131,7 @@ func (s *scene) header(m protoreflect.Message) string {
 }
 
 // number prints an integer in the format for its field.
-func (s *scene) number(in protoreflect.Message, name string, n int64) string {
+func (s *scenario) number(in protoreflect.Message, name string, n int64) string {
 	switch {
 	case strings.HasSuffix(name, "revision") || name == "rev":
 		return s.relative(n)
@@ -155,7 +155,7 @@ func (s *scene) number(in protoreflect.Message, name string, n int64) string {
 }
 
 // relative formats a revision relative to the revision at which the row began.
-func (s *scene) relative(n int64) string {
+func (s *scenario) relative(n int64) string {
 	switch {
 	case n <= 0:
 		return strconv.FormatInt(n, 10)
@@ -169,7 +169,7 @@ func (s *scene) relative(n int64) string {
 var chosenLease = regexp.MustCompile(`/[0-9a-f]{12,16}$`)
 
 // quote formats bytes, replacing the row's key prefix and lease IDs with their placeholders.
-func (s *scene) quote(b []byte) string {
+func (s *scenario) quote(b []byte) string {
 	text := strings.ReplaceAll(string(b), s.prefix, "~")
 	for i := int64(1); i < 16; i++ {
 		text = strings.ReplaceAll(text, strconv.FormatInt(s.lease+i, 16), fmt.Sprintf("$x%d", i))

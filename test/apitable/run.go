@@ -28,8 +28,8 @@ type target struct {
 	cluster, memberID uint64
 }
 
-// scene is the state of a running row.
-type scene struct {
+// scenario is the state of a running row.
+type scenario struct {
 	*target
 	ctx        context.Context
 	metadata   metadata.MD
@@ -86,7 +86,7 @@ func (to *target) run(t *testing.T, f *file, r *row, number int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &scene{
+	s := &scenario{
 		target: to, ctx: ctx, metadata: metadata.MD{},
 		prefix: fmt.Sprintf("t%05d/", number), revision: now.Header.Revision, lease: leaseBase + int64(number)*16,
 		streams: map[string]*stream{}, background: map[string]call{},
@@ -114,7 +114,7 @@ func (to *target) run(t *testing.T, f *file, r *row, number int) {
 }
 
 // perform runs one step and returns the responses in the format of the table.
-func (s *scene) perform(st *step) ([]string, error) {
+func (s *scenario) perform(st *step) ([]string, error) {
 	word, rest, _ := strings.Cut(st.command, " ")
 	rest, err := s.expand(rest)
 	if err != nil {
@@ -175,7 +175,7 @@ var (
 )
 
 // expand replaces the variables of a request.
-func (s *scene) expand(text string) (string, error) {
+func (s *scenario) expand(text string) (string, error) {
 	for {
 		at := repetition.FindStringSubmatchIndex(text)
 		if at == nil {
@@ -233,7 +233,7 @@ func untilBrace(text string) (body, rest string, err error) {
 }
 
 // with implements the "with" command, which adds metadata to the row's later calls.
-func (s *scene) with(text string) error {
+func (s *scenario) with(text string) error {
 	key, quoted, _ := strings.Cut(text, "=")
 	value, err := strconv.Unquote(quoted)
 	if err != nil {
@@ -244,7 +244,7 @@ func (s *scene) with(text string) error {
 }
 
 // outgoing returns the context of a call or a stream.
-func (s *scene) outgoing() context.Context { return metadata.NewOutgoingContext(s.ctx, s.metadata) }
+func (s *scenario) outgoing() context.Context { return metadata.NewOutgoingContext(s.ctx, s.metadata) }
 
 func short(text string) string {
 	const limit = 300

@@ -78,8 +78,8 @@ func newBucket(t *testing.T) (*bucket, backup.Store) {
 	return b, store
 }
 
-// refuse responds with an S3 error.
-func refuse(w http.ResponseWriter, status int, code string) http.ResponseWriter {
+// reject responds with an S3 error.
+func reject(w http.ResponseWriter, status int, code string) http.ResponseWriter {
 	w.WriteHeader(status)
 	_, _ = io.WriteString(w, "<Error><Code>"+code+"</Code><Message>no</Message></Error>")
 	return nil
@@ -190,7 +190,7 @@ func TestS3(t *testing.T) {
 	b.setFault(func(w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		n := requests.Add(1)
 		if n%3 == 0 {
-			return refuse(w, http.StatusServiceUnavailable, "SlowDown")
+			return reject(w, http.StatusServiceUnavailable, "SlowDown")
 		}
 		if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "base.db") && n%2 == 0 {
 			return &brokenBody{w, 5 << 20}
@@ -240,7 +240,7 @@ func TestPermissions(t *testing.T) {
 	} {
 		b.setFault(func(w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			if denied(r) {
-				return refuse(w, http.StatusForbidden, "AccessDenied")
+				return reject(w, http.StatusForbidden, "AccessDenied")
 			}
 			return w
 		})

@@ -24,7 +24,7 @@ func (c *cluster) leader(ctx context.Context) *member {
 
 // status returns the status of one member, which may be stopped or paused.
 func (c *cluster) status(ctx context.Context, m *member) (*pb.StatusResponse, error) {
-	if m.mustNotAnswer() {
+	if m.mustNotRespond() {
 		return nil, errors.New("it is not running")
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
@@ -34,7 +34,7 @@ func (c *cluster) status(ctx context.Context, m *member) (*pb.StatusResponse, er
 	return pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
 }
 
-func (m *member) mustNotAnswer() bool {
+func (m *member) mustNotRespond() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.paused || !m.runningLocked()

@@ -37,7 +37,7 @@ func (w *worker) runLeases(ctx context.Context) {
 			}
 			alive := witness.Operation{Kind: witness.KeepAlive, Lease: grant.Lease}
 			w.do(&alive)
-			if alive.Outcome == witness.Refused {
+			if alive.Outcome == witness.Rejected {
 				break
 			}
 		}

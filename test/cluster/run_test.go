@@ -244,7 +244,7 @@ func (r *run) readBack(rec *witness.Record, problem func(string, ...any)) {
 			}
 			rec.Watches = append(rec.Watches, s)
 			if i == 0 && n == 0 {
-				for _, a := range s.Answers {
+				for _, a := range s.Responses {
 					rec.Final = append(rec.Final, a.Events...)
 				}
 			}

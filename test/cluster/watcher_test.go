@@ -54,7 +54,7 @@ func (w *watcher) run(ctx context.Context) {
 		// etcd 3.7.5 has been seen to omit an event's previous value in a cluster without any Keelson
 		// member, so only Keelson is asked for previous values.
 		s := witness.WatchSession{Member: w.m.number, Start: w.next, Prev: w.prev && !w.m.runsEtcd()}
-		err := watch(ctx, conn, &s, func(a witness.WatchAnswer) bool {
+		err := watch(ctx, conn, &s, func(a witness.WatchResponse) bool {
 			if n := len(a.Events); n > 0 {
 				w.next = a.Events[n-1].Pair.Mod + 1
 			} else if a.Progress {
@@ -83,7 +83,7 @@ func watch(
 	ctx context.Context,
 	conn *grpc.ClientConn,
 	s *witness.WatchSession,
-	more func(witness.WatchAnswer) bool,
+	more func(witness.WatchResponse) bool,
 	now func() int64,
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -121,8 +121,8 @@ func watch(
 			asking.Go(func() { askProgress(ctx, stream) })
 			continue
 		}
-		a := answerOf(r, now())
-		s.Answers = append(s.Answers, a)
+		a := responseOf(r, now())
+		s.Responses = append(s.Responses, a)
 		if !more(a) {
 			return nil
 		}
@@ -143,8 +143,8 @@ func askProgress(ctx context.Context, stream pb.Watch_WatchClient) {
 	}
 }
 
-func answerOf(r *pb.WatchResponse, at int64) witness.WatchAnswer {
-	a := witness.WatchAnswer{At: at, Revision: r.Header.GetRevision(), Progress: len(r.Events) == 0}
+func responseOf(r *pb.WatchResponse, at int64) witness.WatchResponse {
+	a := witness.WatchResponse{At: at, Revision: r.Header.GetRevision(), Progress: len(r.Events) == 0}
 	for _, e := range r.Events {
 		kv := pairOf(e.Kv)
 		x := witness.Event{Key: string(e.Kv.Key), Delete: e.Type == mvccpb.Event_DELETE, Pair: *kv, Prev: pairOf(e.PrevKv)}
@@ -158,7 +158,7 @@ func (c *cluster) readHistory(ctx context.Context, m *member, from, to int64) (w
 	conn := c.conn(m)
 	defer conn.Close()
 	s := witness.WatchSession{Member: m.number, Start: from, Prev: true}
-	err := watch(ctx, conn, &s, func(a witness.WatchAnswer) bool {
+	err := watch(ctx, conn, &s, func(a witness.WatchResponse) bool {
 		if n := len(a.Events); n > 0 {
 			return a.Events[n-1].Pair.Mod < to
 		}

@@ -161,7 +161,7 @@ func (w *worker) do(op *witness.Operation) {
 // nothing changed; after any other error the outcome is unknown.
 func outcomeOf(err error) string {
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		return witness.Refused
+		return witness.Rejected
 	}
 	return witness.Unknown
 }

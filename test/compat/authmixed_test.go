@@ -99,7 +99,7 @@ func TestMixedAuth(t *testing.T) {
 	}
 
 	g := &gen{Rand: rand.New(rand.NewPCG(firstSeed(t), 0)), r: &run{current: 1, compacted: -1}}
-	let, refused := 0, 0
+	let, rejected := 0, 0
 	for range 1500 {
 		// Some ranges end before they begin.
 		q := &pb.TxnRequest{Success: []*pb.RequestOp{
@@ -115,11 +115,11 @@ func TestMixedAuth(t *testing.T) {
 		if _, err = call(joe, clients[g.IntN(len(clients))].ActiveConnection(), rpcTxn.path, body); err == nil {
 			let++
 		} else {
-			refused++
+			rejected++
 		}
 	}
-	t.Logf("%d transactions were permitted, %d refused", let, refused)
-	if let < 100 || refused < 100 {
+	t.Logf("%d transactions were permitted, %d refused", let, rejected)
+	if let < 100 || rejected < 100 {
 		t.Error("there were too few of one kind")
 	}
 	login, err := clients[0].Authenticate(ctx, "root", "secret")

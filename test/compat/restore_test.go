@@ -258,8 +258,8 @@ func checkTools(t *testing.T, path string) {
 	}
 }
 
-// TestRestoreRefusals checks that Keelson's etcdutl rejects the same input as etcd's, with the same errors.
-func TestRestoreRefusals(t *testing.T) {
+// TestRestoreRejections checks that Keelson's etcdutl rejects the same input as etcd's, with the same errors.
+func TestRestoreRejections(t *testing.T) {
 	dir := t.TempDir()
 	source := startKeelson(t, serverOptions{dir: filepath.Join(dir, "source"), noSync: true})
 	good := filepath.Join(dir, "good.db")

@@ -251,7 +251,7 @@ func (r *run) settle() error {
 		if p == nil {
 			continue
 		}
-		if p.answersProgress(r.current) {
+		if p.respondsToProgress(r.current) {
 			if err := r.awaitProgress(n, p); err != nil {
 				return err
 			}
@@ -263,9 +263,9 @@ func (r *run) settle() error {
 	return nil
 }
 
-// answersProgress reports whether the stream responds to progress requests. A stream does not respond if it
+// respondsToProgress reports whether the stream responds to progress requests. A stream does not respond if it
 // has no watchers, or if it has a watcher that starts at a future revision.
-func (p *watchPair) answersProgress(current int64) bool {
+func (p *watchPair) respondsToProgress(current int64) bool {
 	for _, w := range p.live {
 		if w.start > current {
 			return false

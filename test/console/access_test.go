@@ -59,19 +59,19 @@ func (v *visitor) open(path, body string) *http.Response {
 	return must(v.client.Do(r))(v.t)
 }
 
-type answer struct {
+type reply struct {
 	status int
 	line   string // the first one
 }
 
-func (v *visitor) post(path, body string) answer {
+func (v *visitor) post(path, body string) reply {
 	response := v.open(path, body)
 	defer response.Body.Close()
-	return answer{response.StatusCode, must(bufio.NewReader(response.Body).ReadString('\n'))(v.t)}
+	return reply{response.StatusCode, must(bufio.NewReader(response.Body).ReadString('\n'))(v.t)}
 }
 
 // await repeats a request until the response contains text. Like a page, it also retries if a member was too slow.
-func (v *visitor) await(path, body, text string) (a answer) {
+func (v *visitor) await(path, body, text string) (a reply) {
 	v.t.Helper()
 	eventually(v.t, func(context.Context) error {
 		a = v.post(path, body)
@@ -215,7 +215,7 @@ func TestCertificates(t *testing.T) {
 	v.expect("overview", `{}`, 401)
 }
 
-func TestUnprotectedConsoleIsRefused(t *testing.T) {
+func TestUnprotectedConsoleIsRejected(t *testing.T) {
 	address := ports.Address(t)
 	everywhere := "http://" + strings.Replace(ports.Address(t), "127.0.0.1", "0.0.0.0", 1)
 	for _, c := range []struct{ scheme, console, want string }{

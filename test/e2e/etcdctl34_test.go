@@ -88,8 +88,8 @@ func (c debianCtl) match(pattern string, args ...string) []string {
 	return groups
 }
 
-// refused runs a command that must fail with the given error text.
-func (c debianCtl) refused(want string, args ...string) {
+// rejected runs a command that must fail with the given error text.
+func (c debianCtl) rejected(want string, args ...string) {
 	c.t.Helper()
 	stdout, stderr, err := c.try("", args...)
 	if err == nil || !strings.Contains(stderr, want) {
@@ -208,7 +208,7 @@ func debianKeys(t *testing.T, c debianCtl) {
 	c.expect("list/b\nb\nlist/c\nc\nstdin\nfrom standard input\n", "get", "--from-key", "list/b")
 	c.expect("OK\nfoo\nbar\n", "put", "foo", "baz", "--prev-kv")
 	c.expect("OK\n", "put", "foo", "--ignore-lease", "last")
-	c.refused("etcdserver: key not found", "put", "absent", "--ignore-value")
+	c.rejected("etcdserver: key not found", "put", "absent", "--ignore-value")
 	var r struct {
 		Header struct{ Revision int64 }
 		Kvs    []struct {
@@ -228,7 +228,7 @@ func debianKeys(t *testing.T, c debianCtl) {
 		t.Errorf("get as JSON: %+v", r)
 	}
 	c.expect("foo\nbar\n", "get", "foo", "--rev", fmt.Sprint(r.Kvs[0].CreateRevision))
-	c.refused("etcdserver: mvcc: required revision is a future revision", "get", "foo", "--rev", "100000")
+	c.rejected("etcdserver: mvcc: required revision is a future revision", "get", "foo", "--rev", "100000")
 	c.expect("1\nlist/b\nb\n", "del", "list/b", "--prev-kv")
 	c.expect("0\n", "del", "list/b")
 	c.expect("2\n", "del", "--prefix", "list/")
@@ -310,8 +310,8 @@ func debianLease(t *testing.T, c debianCtl) {
 	c.expect("lease "+id+" revoked\n", "lease", "revoke", id)
 	c.expect("", "get", "leased")
 	c.expect("lease "+id+" already expired\n", "lease", "timetolive", id)
-	c.refused("etcdserver: requested lease not found", "lease", "revoke", id)
-	c.refused("etcdserver: requested lease not found", "put", "leased", "value", "--lease="+id)
+	c.rejected("etcdserver: requested lease not found", "lease", "revoke", id)
+	c.rejected("etcdserver: requested lease not found", "put", "leased", "value", "--lease="+id)
 }
 
 func debianLock(t *testing.T, c debianCtl) {
@@ -369,8 +369,8 @@ func debianCluster(t *testing.T, c debianCtl) {
 	}
 	c.match(url+`, `+id+`, 3\.7\.5, [0-9.]+ [kM]?B, true, false, \d+, \d+, \d+, \n`, "endpoint", "status")
 	c.match(url+`, \d+\n`, "endpoint", "hashkv")
-	c.refused("etcdserver: bad leader transferee", "move-leader", "1234")
-	c.refused("etcdserver: re-configuration failed due to not enough started members", "member", "remove", id)
+	c.rejected("etcdserver: bad leader transferee", "move-leader", "1234")
+	c.rejected("etcdserver: re-configuration failed due to not enough started members", "member", "remove", id)
 }
 
 func debianMaintenance(t *testing.T, c debianCtl) {
@@ -384,8 +384,8 @@ func debianMaintenance(t *testing.T, c debianCtl) {
 		t.Errorf("snapshot status: %+v", s)
 	}
 	c.expect(fmt.Sprintf("compacted revision %d\n", s.Revision), "compaction", "--physical", fmt.Sprint(s.Revision))
-	c.refused("etcdserver: mvcc: required revision has been compacted", "get", "foo", "--rev", fmt.Sprint(s.Revision-1))
-	c.refused("etcdserver: mvcc: required revision has been compacted", "watch", "foo", "--rev", "1")
+	c.rejected("etcdserver: mvcc: required revision has been compacted", "get", "foo", "--rev", fmt.Sprint(s.Revision-1))
+	c.rejected("etcdserver: mvcc: required revision has been compacted", "watch", "foo", "--rev", "1")
 	c.expect("Finished defragmenting etcd member["+c.m.clientURL()+"]\n", "defrag")
 	c.expect("foo\nlast\n", "get", "foo")
 	c.expect("", "alarm", "list")

@@ -34,7 +34,7 @@ func TestQuota(t *testing.T) {
 	if n < 30 || n > 42 {
 		t.Errorf("the quota of 8 MiB was reached after %d values of 200 kB", n)
 	}
-	refused := func(when string) {
+	rejected := func(when string) {
 		t.Helper()
 		if _, err := cli.Put(ctx, "small", "1"); !errors.Is(err, rpctypes.ErrNoSpace) {
 			t.Errorf("%s: put: %v", when, err)
@@ -46,7 +46,7 @@ func TestQuota(t *testing.T) {
 			t.Errorf("%s: lease: %v", when, err)
 		}
 	}
-	refused("full")
+	rejected("full")
 	list := must(cli.AlarmList(ctx))(t).Alarms
 	if len(list) != 1 || list[0].Alarm != pb.AlarmType_NOSPACE {
 		t.Errorf("alarms: %v", list)
@@ -64,7 +64,7 @@ func TestQuota(t *testing.T) {
 	// The alarm is part of the replicated state.
 	m.kill()
 	m.start()
-	refused("restarted")
+	rejected("restarted")
 
 	// Reads and requests that free space still work.
 	if d := must(cli.Delete(ctx, "victim"))(t); d.Deleted != 1 {
@@ -91,7 +91,7 @@ func TestQuota(t *testing.T) {
 		!strings.Contains(s.Errors[0], "NOSPACE") {
 		t.Errorf("after compaction and defragmentation: %d bytes, errors %q", s.DbSize, s.Errors)
 	}
-	refused("not disarmed")
+	rejected("not disarmed")
 	must(cli.AlarmDisarm(ctx, &clientv3.AlarmMember{}))(t)
 	must(cli.Put(ctx, "small", "1"))(t)
 	if code, _ := m.get("/health"); code != http.StatusOK {

@@ -47,7 +47,7 @@ func TestServerErrors(t *testing.T) {
 			)
 			s.home = t.TempDir()
 			t.Run(fmt.Sprintf("line %d", i+1), func(t *testing.T) {
-				if got := s.refusal(t, run); !matches(strings.TrimSpace(want), got) {
+				if got := s.rejection(t, run); !matches(strings.TrimSpace(want), got) {
 					t.Errorf("%s\n got %s\nwant %s", command, got, want)
 				}
 			})
@@ -64,9 +64,9 @@ func matches(want, got string) bool {
 	return regexp.MustCompile("^(?s:" + strings.Join(parts, ".*") + ")$").MatchString(got)
 }
 
-// refusal returns the exit code and the error: the last line of the log, or the first line of the
+// rejection returns the exit code and the error: the last line of the log, or the first line of the
 // output if there is no log.
-func (s *docSession) refusal(t *testing.T, line string) string {
+func (s *docSession) rejection(t *testing.T, line string) string {
 	t.Helper()
 	cmd := s.command(line)
 	var out bytes.Buffer

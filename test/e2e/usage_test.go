@@ -59,15 +59,15 @@ func succeeds(t *testing.T) func(any, error) {
 	}
 }
 
-// TestUsageInTrouble checks that the du, top and slow commands work during alarms, on a learner, and without a
+// TestUsageDuringFailures checks that the du, top and slow commands work during alarms, on a learner, and without a
 // leader.
-func TestUsageInTrouble(t *testing.T) {
+func TestUsageDuringFailures(t *testing.T) {
 	skipIfShort(t)
 	withEtcdctl(t)
 	m := startMember(t, allSlow, "--strict-reconfig-check=false")
 	ctx, c, ok := testContext(t), m.client(), succeeds(t)
 	ok(c.Put(ctx, "app/a", "1"))
-	answers := func(m *member) {
+	responds := func(m *member) {
 		t.Helper()
 		m.inspect("du --fresh", "app/")
 		m.inspect("top", "127.0.0.1")
@@ -89,7 +89,7 @@ func TestUsageInTrouble(t *testing.T) {
 	ok(added, err)
 	learner.start()
 	ok(learner.client().Get(testContext(t), "app/a", clientv3.WithSerializable()))
-	answers(learner)
+	responds(learner)
 
 	ctx = testContext(t)
 	for _, alarm := range []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT} {
@@ -102,7 +102,7 @@ func TestUsageInTrouble(t *testing.T) {
 			),
 		)
 	}
-	answers(m)
+	responds(m)
 
 	ctx = testContext(t)
 	ok(c.AlarmDisarm(ctx, &clientv3.AlarmMember{}))
@@ -111,7 +111,7 @@ func TestUsageInTrouble(t *testing.T) {
 		s, err := c.Status(testContext(t), m.clientURL())
 		return err == nil && s.Leader == 0
 	})
-	answers(m)
+	responds(m)
 	operations := keelsonv1.NewOperationsClient(m.conn())
 	eventually(t, "a write without a leader has spent its time on raft", func() bool {
 		short, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)

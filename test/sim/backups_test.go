@@ -89,9 +89,9 @@ func newBucket(t *testing.T) *bucket {
 }
 
 // newBackedUp returns a cluster that is backed up, and its bucket.
-func newBackedUp(t *testing.T, members int) (*scene, *bucket) {
+func newBackedUp(t *testing.T, members int) (*scenario, *bucket) {
 	b := newBucket(t)
-	s := &scene{t: t, c: newCluster(1, members, nothing)}
+	s := &scenario{t: t, c: newCluster(1, members, nothing)}
 	s.c.backups = b
 	for _, b := range s.c.present() {
 		s.revive(b)
@@ -101,7 +101,7 @@ func newBackedUp(t *testing.T, members int) (*scene, *bucket) {
 }
 
 // canRestore restores a revision and compares it with the acknowledged writes, which all use the same key.
-func (s *scene) canRestore(b *bucket, revision int64, acked []int64) {
+func (s *scenario) canRestore(b *bucket, revision int64, acked []int64) {
 	s.t.Helper()
 	r, err := backup.NewReader(context.Background(), b.Store, nil)
 	must(s.t, err)
@@ -129,7 +129,7 @@ func (s *scene) canRestore(b *bucket, revision int64, acked []int64) {
 }
 
 // compact compacts the history up to the given revision.
-func (s *scene) compact(revision int64) {
+func (s *scenario) compact(revision int64) {
 	s.t.Helper()
 	s.c.must("a compaction", func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
@@ -141,7 +141,7 @@ func (s *scene) compact(revision int64) {
 }
 
 // saved waits until a revision can be restored.
-func (s *scene) saved(b *bucket, revision int64) *backup.Catalog {
+func (s *scenario) saved(b *bucket, revision int64) *backup.Catalog {
 	s.t.Helper()
 	var c *backup.Catalog
 	if !s.c.must("the backup of all revisions", func() bool {
@@ -156,7 +156,7 @@ func (s *scene) saved(b *bucket, revision int64) *backup.Catalog {
 	return c
 }
 
-func (s *scene) backupStatus() *keelsonv1.BackupStatusResponse {
+func (s *scenario) backupStatus() *keelsonv1.BackupStatusResponse {
 	s.t.Helper()
 	var status *keelsonv1.BackupStatusResponse
 	s.c.must("a member that makes the backups", func() (ok bool) {
@@ -196,7 +196,7 @@ func TestBackupsGoOn(t *testing.T) {
 		for range 5 {
 			revision = write(40)
 			s.compact(revision)
-			last := s.c.leader().box
+			last := s.c.leader().node
 			last.powerCut(memfs.CrashLose)
 			revision = write(40)
 			s.compact(revision)
@@ -251,7 +251,7 @@ func TestPowerCutsDuringBackups(t *testing.T) {
 				default:
 				}
 			}
-			last := s.c.leader().box
+			last := s.c.leader().node
 			last.powerCut(memfs.CrashLose)
 			s.compact(s.put("k"))
 			s.revive(last)

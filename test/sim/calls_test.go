@@ -33,10 +33,10 @@ type clientCall struct {
 	sent []byte // copy of the request
 	done chan callResponse
 
-	mu       sync.Mutex
-	kept     []byte
-	answered bool
-	resp     *callResponse // set by Answer, taken by Flush
+	mu        sync.Mutex
+	kept      []byte
+	responded bool
+	resp      *callResponse // set by Respond, taken by Flush
 }
 
 type callResponse struct {
@@ -85,30 +85,30 @@ func (c *clientCall) Keep(raw []byte) {
 // never received.
 func (c *clientCall) Flusher() server.Flusher { return c }
 
-// Answer implements server.Completion.
-func (c *clientCall) Answer(msg []byte, large *wire.Frame, err error) {
+// Respond implements server.Completion.
+func (c *clientCall) Respond(msg []byte, large *wire.Frame, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	cl := c.life.box.c
-	if c.answered {
-		cl.problem("%s responded to a call twice", c.life.box.name)
+	cl := c.life.node.c
+	if c.responded {
+		cl.problem("%s responded to a call twice", c.life.node.name)
 		return
 	}
 	if !bytes.Equal(c.kept, c.sent) {
-		cl.problem("%s changed a request before responding to it", c.life.box.name)
+		cl.problem("%s changed a request before responding to it", c.life.node.name)
 	}
 	if large != nil {
 		msg = large.Bytes()
 		defer large.Free()
 	}
-	c.answered, c.resp = true, &callResponse{bytes.Clone(msg), err}
+	c.responded, c.resp = true, &callResponse{bytes.Clone(msg), err}
 }
 
 // RespondFrom implements server.Completion.
 func (c *clientCall) RespondFrom(src server.RangeSource) {
 	frame, err := wire.ReadFrame(src.Size(), src)
 	src.Close()
-	c.Answer(nil, frame, err)
+	c.Respond(nil, frame, err)
 }
 
 // Flush implements server.Flusher.
@@ -253,8 +253,8 @@ func (c *clientCall) await(id uint64) ([]byte, error) {
 	case a := <-c.done:
 		return a.msg, a.err
 	case <-c.ctx.Done():
-		c.life.box.c.ending.Go(func() {
-			c.life.box.pause.pass(context.Background())
+		c.life.node.c.ending.Go(func() {
+			c.life.node.pause.pass(context.Background())
 			c.life.Server.Abandon(id, c.ctx.Err())
 			<-c.done
 		})

@@ -96,12 +96,12 @@ func (k *client) call() {
 	}
 }
 
-func (k *client) think(refused bool) {
-	if k.load.hurried && !refused {
+func (k *client) think(rejected bool) {
+	if k.load.hurried && !rejected {
 		return
 	}
 	d := time.Duration(k.rng.Int64N(int64(2 * thinkTime)))
-	if refused {
+	if rejected {
 		d += 20 * time.Millisecond
 	}
 	passTime(k.load.ctx, d)
@@ -142,7 +142,7 @@ func (k *client) choose() (op witness.Operation) {
 func (k *client) do(op *witness.Operation) { k.doAt(k.load.c.some(k.rng, 1)[0], op) }
 
 // doAt sends a request to the given member and records the result.
-func (k *client) doAt(b *box, op *witness.Operation) {
+func (k *client) doAt(b *node, op *witness.Operation) {
 	op.Client = k.id
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -180,7 +180,7 @@ func (k *client) doAt(b *box, op *witness.Operation) {
 		// A lease that is rejected because of permissions may exist.
 		if errors.Is(err, errs.ErrLeaseNotFound) ||
 			(errors.Is(err, errs.ErrPermissionDenied) || errors.Is(err, errs.ErrOverLimit)) && len(op.Then) > 0 {
-			op.Outcome = witness.Refused
+			op.Outcome = witness.Rejected
 		}
 	}
 	k.remember(op)
@@ -211,8 +211,8 @@ var (
 	errGone = errs.New(errs.Unavailable, "sim: connection lost")
 )
 
-// ask calls f with the box's running member, and returns the number of that member's current life.
-func (b *box) ask(ctx context.Context, f func(*life) error) (number int64, err error) {
+// ask calls f with the node's running member, and returns the number of that member's current life.
+func (b *node) ask(ctx context.Context, f func(*life) error) (number int64, err error) {
 	passTime(ctx, time.Duration(b.place%3)*100*time.Microsecond) // latency of the request
 	if !b.pause.pass(ctx) {
 		return 0, ctx.Err()
@@ -232,7 +232,7 @@ func (b *box) ask(ctx context.Context, f func(*life) error) (number int64, err e
 }
 
 // isDark reports whether the machine has lost power but has not noticed yet.
-func (b *box) isDark() bool {
+func (b *node) isDark() bool {
 	b.c.mu.Lock()
 	disk := b.disk
 	b.c.mu.Unlock()
@@ -260,7 +260,7 @@ func (k *client) send(ctx context.Context, l *life, op *witness.Operation) error
 		return k.sendTxn(ctx, l, op)
 	case witness.Get:
 		var r pb.RangeResponse
-		serializable := op.Serializable || l.box.c.planted == readsWithoutRound
+		serializable := op.Serializable || l.node.c.planted == readsWithoutRound
 		if err := l.carry(
 			ctx,
 			k.as,

@@ -40,7 +40,7 @@ type cluster struct {
 	scrubInterval time.Duration // --scrub-interval; 0 is the default
 
 	mu       sync.Mutex
-	boxes    []*box
+	nodes    []*node
 	cuts     uint64
 	problems []string
 }
@@ -58,10 +58,10 @@ func newCluster(seed uint64, members int, planted plant) *cluster {
 	c.chaos.problem, c.chaos.now = c.problem, func() time.Duration { return time.Duration(c.now()) }
 	var initial []string
 	for range members {
-		b := c.addBox(config.StateNew)
+		b := c.addNode(config.StateNew)
 		initial = append(initial, b.name+"="+b.url())
 	}
-	for _, b := range c.boxes {
+	for _, b := range c.nodes {
 		b.initial = strings.Join(initial, ",")
 	}
 	return c
@@ -78,12 +78,12 @@ func (c *cluster) problem(format string, args ...any) {
 	c.problems = append(c.problems, text)
 }
 
-// addBox adds a box for another member.
-func (c *cluster) addBox(state string) *box {
+// addNode adds a node for another member.
+func (c *cluster) addNode(state string) *node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := len(c.boxes)
-	b := &box{
+	n := len(c.nodes)
+	b := &node{
 		c:      c,
 		place:  n,
 		name:   fmt.Sprint("m", n),
@@ -96,15 +96,15 @@ func (c *cluster) addBox(state string) *box {
 	if isEncrypted(c.seed) && (c.seed/4+uint64(n))%4 > 0 { // one member in four has no key
 		b.addKey()
 	}
-	c.boxes = append(c.boxes, b)
+	c.nodes = append(c.nodes, b)
 	return b
 }
 
-// present returns the boxes of all members, running or not.
-func (c *cluster) present() (all []*box) {
+// present returns the nodes of all members, running or not.
+func (c *cluster) present() (all []*node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, b := range c.boxes {
+	for _, b := range c.nodes {
 		if !b.left {
 			all = append(all, b)
 		}
@@ -113,7 +113,7 @@ func (c *cluster) present() (all []*box) {
 }
 
 // some returns n random members.
-func (c *cluster) some(rng *rand.Rand, n int) (picked []*box) {
+func (c *cluster) some(rng *rand.Rand, n int) (picked []*node) {
 	all := c.present()
 	for _, i := range rng.Perm(len(all))[:min(n, len(all))] {
 		picked = append(picked, all[i])
@@ -131,13 +131,13 @@ const (
 )
 
 // either returns the member that a fault should target.
-func (c *cluster) either(rng *rand.Rand) *box {
+func (c *cluster) either(rng *rand.Rand) *node {
 	l := c.leader()
 	if l != nil && (c.aim == leaders || c.aim == anyone && rng.IntN(2) == 0) {
-		return l.box
+		return l.node
 	}
 	b := c.some(rng, 1)[0]
-	for c.aim == followers && l != nil && b == l.box {
+	for c.aim == followers && l != nil && b == l.node {
 		b = c.some(rng, 1)[0]
 	}
 	return b
@@ -207,7 +207,7 @@ func (c *cluster) calm() {
 }
 
 // revive restarts a stopped member on its existing disk, unless its previous life is still shutting down.
-func (b *box) revive() {
+func (b *node) revive() {
 	if !b.hasEnded() {
 		return
 	}

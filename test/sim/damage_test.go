@@ -39,12 +39,12 @@ var nextSteps = []string{
 type outcome int
 
 const (
-	whole   outcome = iota // it has every acknowledged write
-	refused                // an error says what to do next
-	either                 // either of the two outcomes above
+	whole    outcome = iota // it has every acknowledged write
+	rejected                // an error says what to do next
+	either                  // either of the two outcomes above
 	// A single member cannot detect that all of its files were replaced with older copies.
-	earlier          // it has the writes that had been acknowledged when the copy was made
-	earlierOrRefused // either the earlier or the refused outcome
+	earlier           // it has the writes that had been acknowledged when the copy was made
+	earlierOrRejected // either the earlier or the rejected outcome
 )
 
 const (
@@ -68,106 +68,106 @@ type damage struct {
 	ownDisk        bool     // the raft log is at --wal-dir
 	keyring        bool     // the damage affects the keyring, so the members use encryption
 	copied         []string // these directories are copied while the member runs
-	do             func(s *scene)
+	do             func(s *scenario)
 	alone, ofThree outcome
 }
 
 // s.disk is the member's disk at the end. s.old is that disk after half of the writes. s.copied has
 // the directories that were copied while the member ran. s.other is the disk of another member.
 var damages = []damage{
-	{name: "nothing", do: func(*scene) {}},
-	{name: "raft log missing", alone: refused, ofThree: refused, do: func(s *scene) { s.remove(s.walDir()) }},
-	{name: "raft log empty", alone: refused, ofThree: refused, do: func(s *scene) { s.empty(s.walDir()) }},
-	{name: "raft log older", alone: refused, ofThree: refused, do: func(s *scene) { s.take(s.old, s.walDir()) }},
+	{name: "nothing", do: func(*scenario) {}},
+	{name: "raft log missing", alone: rejected, ofThree: rejected, do: func(s *scenario) { s.remove(s.walDir()) }},
+	{name: "raft log empty", alone: rejected, ofThree: rejected, do: func(s *scenario) { s.empty(s.walDir()) }},
+	{name: "raft log older", alone: rejected, ofThree: rejected, do: func(s *scenario) { s.take(s.old, s.walDir()) }},
 	{
 		name:    "raft log of another member",
-		alone:   refused,
-		ofThree: refused,
-		do:      func(s *scene) { s.take(s.other, s.walDir()) },
+		alone:   rejected,
+		ofThree: rejected,
+		do:      func(s *scenario) { s.take(s.other, s.walDir()) },
 	},
 	{
 		name:    "raft log without its last file",
-		alone:   refused,
-		ofThree: refused,
-		do:      func(s *scene) { s.remove(s.newest(s.walDir(), ".wal")) },
+		alone:   rejected,
+		ofThree: rejected,
+		do:      func(s *scenario) { s.remove(s.newest(s.walDir(), ".wal")) },
 	},
 	{
 		name: "raft log moved",
-		do:   func(s *scene) { s.b.walDir = "elsewhere"; must(s.t, s.disk.Rename(memberDir+"/wal", "elsewhere")) },
+		do:   func(s *scenario) { s.b.walDir = "elsewhere"; must(s.t, s.disk.Rename(memberDir+"/wal", "elsewhere")) },
 	},
 	{
 		name:    "raft log not mounted",
 		ownDisk: true,
-		alone:   refused,
-		ofThree: refused,
-		do:      func(s *scene) { s.empty(s.walDir()) },
+		alone:   rejected,
+		ofThree: rejected,
+		do:      func(s *scenario) { s.empty(s.walDir()) },
 	},
-	{name: "raft log mounted late", ownDisk: true, do: func(s *scene) {
+	{name: "raft log mounted late", ownDisk: true, do: func(s *scenario) {
 		mounted := s.disk.CrashClone(memfs.CrashKeep, 1)
 		s.empty(s.walDir())
-		s.isRefused(s.b.start(context.Background()))
+		s.isRejected(s.b.start(context.Background()))
 		s.take(mounted, s.walDir())
 	}},
-	{name: "revision log missing", alone: refused, ofThree: whole, do: func(s *scene) { s.remove(revlogDir) }},
-	{name: "revision log older", alone: refused, ofThree: whole, do: func(s *scene) { s.take(s.old, revlogDir) }},
+	{name: "revision log missing", alone: rejected, ofThree: whole, do: func(s *scenario) { s.remove(revlogDir) }},
+	{name: "revision log older", alone: rejected, ofThree: whole, do: func(s *scenario) { s.take(s.old, revlogDir) }},
 	{
 		name:    "revision log of another member",
-		alone:   refused,
+		alone:   rejected,
 		ofThree: whole,
-		do:      func(s *scene) { s.take(s.other, revlogDir) },
+		do:      func(s *scenario) { s.take(s.other, revlogDir) },
 	},
-	{name: "newest checkpoint missing", do: func(s *scene) { s.remove(s.newest(snapDir, ".ckpt")) }},
-	{name: "checkpoints missing", alone: refused, ofThree: refused, do: func(s *scene) { s.remove(snapDir) }},
-	{name: "checkpoints older", alone: either, ofThree: either, do: func(s *scene) { s.take(s.old, snapDir) }},
+	{name: "newest checkpoint missing", do: func(s *scenario) { s.remove(s.newest(snapDir, ".ckpt")) }},
+	{name: "checkpoints missing", alone: rejected, ofThree: rejected, do: func(s *scenario) { s.remove(snapDir) }},
+	{name: "checkpoints older", alone: either, ofThree: either, do: func(s *scenario) { s.take(s.old, snapDir) }},
 	{
 		name:    "checkpoints of another member",
-		alone:   refused,
-		ofThree: refused,
-		do:      func(s *scene) { s.take(s.other, snapDir) },
+		alone:   rejected,
+		ofThree: rejected,
+		do:      func(s *scenario) { s.take(s.other, snapDir) },
 	},
-	{name: "no mark of the raft log", do: func(s *scene) { s.remove(snapDir + "/" + wal.MarkName) }},
+	{name: "no mark of the raft log", do: func(s *scenario) { s.remove(snapDir + "/" + wal.MarkName) }},
 	{
 		name:    "all but the raft log missing",
 		ownDisk: true,
-		alone:   refused,
-		ofThree: refused,
-		do:      func(s *scene) { s.remove(wholeDir) },
+		alone:   rejected,
+		ofThree: rejected,
+		do:      func(s *scenario) { s.remove(wholeDir) },
 	},
 	{
 		name:    "all but the raft log older",
 		ownDisk: true,
 		alone:   either,
 		ofThree: either,
-		do:      func(s *scene) { s.take(s.old, wholeDir) },
+		do:      func(s *scenario) { s.take(s.old, wholeDir) },
 	},
-	{name: "everything older", alone: earlier, ofThree: either, do: func(s *scene) { s.take(s.old, wholeDir) }},
-	{name: "keyring missing", keyring: true, do: func(s *scene) { s.remove(keyringFile) }},
-	{name: "keyring missing, newest checkpoint damaged", keyring: true, checkpoints: 2, do: func(s *scene) {
+	{name: "everything older", alone: earlier, ofThree: either, do: func(s *scenario) { s.take(s.old, wholeDir) }},
+	{name: "keyring missing", keyring: true, do: func(s *scenario) { s.remove(keyringFile) }},
+	{name: "keyring missing, newest checkpoint damaged", keyring: true, checkpoints: 2, do: func(s *scenario) {
 		s.remove(keyringFile)
 		must(s.t, s.disk.Corrupt(s.newest(snapDir, ".ckpt"), 20, 1))
 	}},
 	{
 		name:    "keyring older",
 		keyring: true,
-		alone:   refused,
-		ofThree: refused,
-		do:      func(s *scene) { s.takeFile(s.old, keyringFile) },
+		alone:   rejected,
+		ofThree: rejected,
+		do:      func(s *scenario) { s.takeFile(s.old, keyringFile) },
 	},
 	{
 		name:    "keyring of another member",
 		keyring: true,
-		alone:   refused,
-		ofThree: refused,
-		do:      func(s *scene) { s.takeFile(s.other, keyringFile) },
+		alone:   rejected,
+		ofThree: rejected,
+		do:      func(s *scenario) { s.takeFile(s.other, keyringFile) },
 	},
 	{
 		name:    "keyring damaged",
 		keyring: true,
-		alone:   refused,
-		ofThree: refused,
-		do:      func(s *scene) { must(s.t, s.disk.Corrupt(keyringFile, 100, 1)) },
+		alone:   rejected,
+		ofThree: rejected,
+		do:      func(s *scenario) { must(s.t, s.disk.Corrupt(keyringFile, 100, 1)) },
 	},
-	{name: "keyring missing with the checkpoints", keyring: true, alone: refused, ofThree: refused, do: func(s *scene) {
+	{name: "keyring missing with the checkpoints", keyring: true, alone: rejected, ofThree: rejected, do: func(s *scenario) {
 		s.remove(keyringFile)
 		s.remove(snapDir)
 	}},
@@ -184,20 +184,20 @@ func copyOf(order ...string) damage {
 	return damage{
 		name:    fmt.Sprint("a copy of a running member, ", order),
 		copied:  order,
-		alone:   earlierOrRefused,
+		alone:   earlierOrRejected,
 		ofThree: either,
-		do:      func(s *scene) { s.take(s.copied, wholeDir) },
+		do:      func(s *scenario) { s.take(s.copied, wholeDir) },
 	}
 }
 
 // endings are the ways in which the member stops.
 var endings = []struct {
 	name string
-	end  func(*box)
+	end  func(*node)
 }{
-	{"orderly stop", (*box).stop},
-	{"kill", func(b *box) { b.powerCut(memfs.CrashKill) }},
-	{"power cut", func(b *box) { b.powerCut(memfs.CrashLose) }},
+	{"orderly stop", (*node).stop},
+	{"kill", func(b *node) { b.powerCut(memfs.CrashKill) }},
+	{"power cut", func(b *node) { b.powerCut(memfs.CrashLose) }},
 }
 
 // TestDamage tests every kind of damage, both on a single member and on one member of three. The members use
@@ -221,8 +221,8 @@ func TestDamage(t *testing.T) {
 
 // play makes writes, half of them while another member is down. It then damages the member's files and starts
 // all members.
-func (d *damage) play(t *testing.T, seed uint64, members int, end func(*box)) {
-	s := newScene(t, seed, members, d.ownDisk)
+func (d *damage) play(t *testing.T, seed uint64, members int, end func(*node)) {
+	s := newScenario(t, seed, members, d.ownDisk)
 	defer s.end()
 	s.write(70)
 	s.c.must("a follower", func() bool { s.b = s.follower(); return s.b != nil })
@@ -232,9 +232,9 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*box)) {
 		s.b.keyAge = time.Millisecond // the next startup makes a new data key
 	}
 	s.revive(s.b)
-	var behind *box
+	var behind *node
 	for _, b := range s.c.present() {
-		if b != s.b && b != s.c.leader().box {
+		if b != s.b && b != s.c.leader().node {
 			behind = b
 			s.stop(b)
 			s.other = b.disk.CrashClone(memfs.CrashKeep, 1)
@@ -273,11 +273,11 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*box)) {
 		err = s.settles(want)
 	}
 	if err != nil {
-		s.isRefused(err)
+		s.isRejected(err)
 		if want == whole || want == earlier {
 			t.Errorf("refused: %v", err)
 		}
-	} else if want == refused {
+	} else if want == rejected {
 		t.Error("it starts")
 	}
 	if members > 1 {
@@ -305,19 +305,19 @@ func TestForceNewCluster(t *testing.T) {
 	}
 }
 
-func forceAll(t *testing.T, members, first int, end func(*box)) {
-	s := newScene(t, []uint64{plainSeed, encryptedSeed}[first%2], members, false)
+func forceAll(t *testing.T, members, first int, end func(*node)) {
+	s := newScenario(t, []uint64{plainSeed, encryptedSeed}[first%2], members, false)
 	defer s.end()
 	all := s.c.present()
 	b := all[first]
-	force := func(b *box, on bool) error {
+	force := func(b *node, on bool) error {
 		b.force = on
 		return b.start(context.Background())
 	}
 	s.write(70)
 	if members > 1 {
 		s.stop(b)
-		s.isRefused(force(b, true))
+		s.isRejected(force(b, true))
 		must(t, force(b, false))
 	}
 	must(t, s.settles(whole))
@@ -337,14 +337,14 @@ func forceAll(t *testing.T, members, first int, end func(*box)) {
 	}
 	for _, other := range all {
 		if other != b {
-			s.isRefused(force(other, true))
+			s.isRejected(force(other, true))
 		}
 	}
 	s.grow()
 }
 
 // grow adds a voter.
-func (s *scene) grow() {
+func (s *scenario) grow() {
 	s.t.Helper()
 	b := s.c.expect()
 	b.joined()
@@ -360,15 +360,15 @@ func (s *scene) grow() {
 func TestOldDiskElects(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
-		s := newScene(t, encryptedSeed, 3, false)
+		s := newScenario(t, encryptedSeed, 3, false)
 		defer s.end()
-		kill := func(b *box) { b.powerCut(memfs.CrashKill) } // no checkpoint: the others receive entries
+		kill := func(b *node) { b.powerCut(memfs.CrashKill) } // no checkpoint: the others receive entries
 		s.write(5)
 		s.c.must("a leader", func() bool { s.b = s.follower(); return s.b != nil })
 		kill(s.b)
 		old := s.b.disk.CrashClone(memfs.CrashKeep, 1)
 		s.revive(s.b)
-		last := s.c.leader().box
+		last := s.c.leader().node
 		all := s.c.present()
 		away := all[3-last.place-s.b.place]
 		kill(away)
@@ -395,7 +395,7 @@ func TestOldDiskElects(t *testing.T) {
 
 // only waits until the given member is serving as the sole member of its cluster, with all acknowledged
 // writes.
-func (s *scene) only(b *box) {
+func (s *scenario) only(b *node) {
 	s.t.Helper()
 	s.c.must("a cluster of one", func() bool {
 		l := b.life.Load()
@@ -403,7 +403,7 @@ func (s *scene) only(b *box) {
 	})
 }
 
-// writes returns how many of the scene's writes the member has.
+// writes returns how many of the scenario's writes the member has.
 func (l *life) writes() int64 {
 	var r pb.RangeResponse
 	all := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true, Serializable: true}
@@ -413,11 +413,11 @@ func (l *life) writes() int64 {
 	return r.Count
 }
 
-// scene is a cluster with one member whose files are damaged.
-type scene struct {
+// scenario is a cluster with one member whose files are damaged.
+type scenario struct {
 	t     *testing.T
 	c     *cluster
-	b     *box
+	b     *node
 	acked int // number of acknowledged writes; their keys are k0 and up
 	had   int // number of writes on the disk in the old field
 
@@ -430,8 +430,8 @@ const (
 	encryptedSeed uint64 = 4
 )
 
-func newScene(t *testing.T, seed uint64, members int, ownDisk bool) *scene {
-	s := &scene{t: t, c: newCluster(seed, members, nothing)}
+func newScenario(t *testing.T, seed uint64, members int, ownDisk bool) *scenario {
+	s := &scenario{t: t, c: newCluster(seed, members, nothing)}
 	for _, b := range s.c.present() {
 		if ownDisk {
 			b.walDir = mountedWAL
@@ -441,18 +441,18 @@ func newScene(t *testing.T, seed uint64, members int, ownDisk bool) *scene {
 	s.c.allServe()
 	if members == 1 {
 		// Another cluster with a longer log.
-		o := &scene{t: t, c: newCluster(seed+1, 1, nothing)}
-		o.c.boxes[0].walDir = s.c.boxes[0].walDir
-		o.revive(o.c.boxes[0])
+		o := &scenario{t: t, c: newCluster(seed+1, 1, nothing)}
+		o.c.nodes[0].walDir = s.c.nodes[0].walDir
+		o.revive(o.c.nodes[0])
 		o.write(250)
-		o.stop(o.c.boxes[0])
-		s.other = o.c.boxes[0].disk.CrashClone(memfs.CrashKeep, 1)
+		o.stop(o.c.nodes[0])
+		s.other = o.c.nodes[0].disk.CrashClone(memfs.CrashKeep, 1)
 		o.end()
 	}
 	return s
 }
 
-func (s *scene) end() {
+func (s *scenario) end() {
 	s.c.end()
 	for _, p := range slices.Concat(s.c.problems, s.c.journal.wrong) {
 		s.t.Error(p)
@@ -462,25 +462,25 @@ func (s *scene) end() {
 	}
 }
 
-func (s *scene) revive(b *box) { must(s.t, b.start(context.Background())) }
+func (s *scenario) revive(b *node) { must(s.t, b.start(context.Background())) }
 
-func (s *scene) stop(b *box) {
+func (s *scenario) stop(b *node) {
 	b.stop()
 	s.c.must("an orderly stop", b.hasEnded)
 }
 
 // follower returns a member that does not lead, or the only member.
-func (s *scene) follower() *box {
+func (s *scenario) follower() *node {
 	l := s.c.leader()
 	if l == nil {
 		return nil
 	}
 	all := s.c.present()
-	return all[(l.box.place+1)%len(all)]
+	return all[(l.node.place+1)%len(all)]
 }
 
 // write puts n more keys, retrying each put until it is acknowledged.
-func (s *scene) write(n int) {
+func (s *scenario) write(n int) {
 	s.t.Helper()
 	for range n {
 		s.put(fmt.Sprint("k", s.acked))
@@ -488,7 +488,7 @@ func (s *scene) write(n int) {
 	}
 }
 
-func (s *scene) put(key string) (revision int64) {
+func (s *scenario) put(key string) (revision int64) {
 	s.t.Helper()
 	put := &pb.PutRequest{Key: []byte(key), Value: make([]byte, 99+s.c.seed)}
 	var r pb.PutResponse
@@ -505,9 +505,9 @@ func (s *scene) put(key string) (revision int64) {
 
 // settles waits until all members have all acknowledged writes. It returns the error if the damaged
 // member stopped.
-func (s *scene) settles(want outcome) (stopped error) {
+func (s *scenario) settles(want outcome) (stopped error) {
 	least := int64(s.acked)
-	if want == earlier || want == earlierOrRefused {
+	if want == earlier || want == earlierOrRejected {
 		least = int64(s.had)
 	}
 	var seen []int64
@@ -531,8 +531,8 @@ func (s *scene) settles(want outcome) (stopped error) {
 	return stopped
 }
 
-// isRefused checks that the error says what to do.
-func (s *scene) isRefused(err error) {
+// isRejected checks that the error says what to do.
+func (s *scenario) isRejected(err error) {
 	s.t.Helper()
 	if err == nil ||
 		!slices.ContainsFunc(nextSteps, func(step string) bool { return strings.Contains(err.Error(), step) }) {
@@ -540,34 +540,34 @@ func (s *scene) isRefused(err error) {
 	}
 }
 
-func (s *scene) walDir() string {
+func (s *scenario) walDir() string {
 	if s.b.walDir != "" {
 		return s.b.walDir
 	}
 	return memberDir + "/wal"
 }
 
-func (s *scene) remove(name string) { must(s.t, s.disk.RemoveAll(name)) }
+func (s *scenario) remove(name string) { must(s.t, s.disk.RemoveAll(name)) }
 
-func (s *scene) empty(dir string) {
+func (s *scenario) empty(dir string) {
 	s.remove(dir)
 	must(s.t, s.disk.MkdirAll(dir))
 }
 
 // take replaces a directory with another disk's copy.
-func (s *scene) take(from *memfs.Mem, dir string) {
+func (s *scenario) take(from *memfs.Mem, dir string) {
 	s.remove(dir)
 	copyTree(s.t, from, s.disk, dir)
 }
 
 // takeFile replaces a file with another disk's copy.
-func (s *scene) takeFile(from *memfs.Mem, name string) {
+func (s *scenario) takeFile(from *memfs.Mem, name string) {
 	b, err := vfs.ReadFile(from, name, 1<<20)
 	must(s.t, err)
 	must(s.t, vfs.WriteFile(s.disk, name, b))
 }
 
-func (s *scene) newest(dir, suffix string) string {
+func (s *scenario) newest(dir, suffix string) string {
 	names, err := s.disk.List(dir)
 	must(s.t, err)
 	return path.Join(

@@ -38,7 +38,7 @@ func raftLogDisk(name string) bool { return strings.HasPrefix(name, raftLogDir) 
 func dataDisk(name string) bool    { return !raftLogDisk(name) }
 
 // keepFull lets another program take all free space of a volume, including any that the member frees.
-func (b *box) keepFull(v volume) (end func()) {
+func (b *node) keepFull(v volume) (end func()) {
 	b.c.journal.note("another program keeps a disk of %s full: raft log %v, data %v", b.name, v(raftLogDir), v(dataDir))
 	b.c.mu.Lock()
 	defer b.c.mu.Unlock()
@@ -53,7 +53,7 @@ func (b *box) keepFull(v volume) (end func()) {
 
 // shrinkDisk limits the disk to between 8 and 512 MiB. That is many times what a history writes, so
 // the member has no excuse for failing.
-func (b *box) shrinkDisk(rng *rand.Rand) {
+func (b *node) shrinkDisk(rng *rand.Rand) {
 	b.c.mu.Lock()
 	defer b.c.mu.Unlock()
 	b.capacity = 8 << 20 << rng.IntN(7)
@@ -103,11 +103,11 @@ func damageStopped(how corruption) func(*history, *rand.Rand) func() {
 }
 
 // chooseDamaged returns the member whose files may be damaged now, or nil if there is none.
-func (h *history) chooseDamaged(rng *rand.Rand) *box {
+func (h *history) chooseDamaged(rng *rand.Rand) *node {
 	if !h.mayDamage || h.changing.Load() {
 		return nil
 	}
-	b := h.c.damagedBox()
+	b := h.c.damagedNode()
 	if b == nil {
 		b = h.c.either(rng)
 		b.allowDamage()
@@ -116,8 +116,8 @@ func (h *history) chooseDamaged(rng *rand.Rand) *box {
 }
 
 // allowDamage makes b the member with damaged files. It returns false if another member already is.
-func (b *box) allowDamage() bool {
-	if other := b.c.damagedBox(); other != nil {
+func (b *node) allowDamage() bool {
+	if other := b.c.damagedNode(); other != nil {
 		return other == b
 	}
 	b.c.mu.Lock()
@@ -126,9 +126,9 @@ func (b *box) allowDamage() bool {
 	return true
 }
 
-// damagedBox returns the member whose files have been damaged, or nil. A member keeps that role until
+// damagedNode returns the member whose files have been damaged, or nil. A member keeps that role until
 // it is replaced, because a repair leaves damage in files that only some startups read.
-func (c *cluster) damagedBox() *box {
+func (c *cluster) damagedNode() *node {
 	for _, b := range c.present() {
 		if b.isDamaged() {
 			return b
@@ -143,7 +143,7 @@ var damageable = []string{".wal", ".wal", ".wal", ".seg", ".seg", ".seg", ".ckpt
 	"/scrub", "/keyring"}
 
 // damageFile damages the synced part of a random file.
-func (b *box) damageFile(rng *rand.Rand, how corruption) {
+func (b *node) damageFile(rng *rand.Rand, how corruption) {
 	b.c.mu.Lock()
 	defer b.c.mu.Unlock()
 	synced := b.disk.CrashClone(memfs.CrashLose, 0)
@@ -164,7 +164,7 @@ func (b *box) damageFile(rng *rand.Rand, how corruption) {
 }
 
 // corruptLocked returns false if the member has deleted or shortened the file since its last sync.
-func (b *box) corruptLocked(how corruption, name string, offset int64) bool {
+func (b *node) corruptLocked(how corruption, name string, offset int64) bool {
 	if err := how.apply(b.disk, name, offset); err != nil {
 		return false
 	}
@@ -208,7 +208,7 @@ func filesBelow(disk vfs.FS, dir string) (files []string) {
 // the operator that it cannot, in which case it is replaced.
 func (h *history) resolveDamage() {
 	c := h.c
-	b := c.damagedBox()
+	b := c.damagedNode()
 	if b == nil {
 		return
 	}
@@ -259,7 +259,7 @@ func (h *history) resolveDamage() {
 }
 
 // replace replaces a member that has a bad disk, as an operator would.
-func (h *history) replace(old *box) {
+func (h *history) replace(old *node) {
 	old.powerCut(memfs.CrashLose)
 	h.c.remove(old)
 	if b := h.join(); b != nil {
@@ -270,7 +270,7 @@ func (h *history) replace(old *box) {
 func (l *life) scrubStatus() *keelsonv1.ScrubStatusResponse {
 	status, err := l.Scrub.ScrubStatus(operator.context(context.Background()), nil)
 	if err != nil {
-		l.box.c.problem("scrub status of %s: %v", l.box.name, err)
+		l.node.c.problem("scrub status of %s: %v", l.node.name, err)
 		return &keelsonv1.ScrubStatusResponse{}
 	}
 	return status

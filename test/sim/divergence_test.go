@@ -27,7 +27,7 @@ import (
 func TestDivergence(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
-		s := newScene(t, plainSeed, 3, false)
+		s := newScenario(t, plainSeed, 3, false)
 		defer s.end()
 		s.write(100)
 		s.c.must("a follower", func() bool { s.b = s.follower(); return s.b != nil })
@@ -44,7 +44,7 @@ func TestDivergence(t *testing.T) {
 		}
 		s.c.must("another leader", func() bool {
 			l := s.c.leader()
-			return l != nil && l.box != s.b
+			return l != nil && l.node != s.b
 		})
 		passTime(t.Context(), 30*time.Second)
 		s.wantWithdrawn(victim)
@@ -58,7 +58,7 @@ func TestDivergence(t *testing.T) {
 }
 
 // wantWithdrawn checks that exactly these members have withdrawn, and that the cluster accepts writes.
-func (s *scene) wantWithdrawn(want ...base.MemberID) {
+func (s *scenario) wantWithdrawn(want ...base.MemberID) {
 	s.t.Helper()
 	for _, b := range s.c.present() {
 		l := b.life.Load()
@@ -76,7 +76,7 @@ func (s *scene) wantWithdrawn(want ...base.MemberID) {
 }
 
 // diverge makes a write that each of the given followers applies with a different key.
-func (s *scene) diverge(victims ...base.MemberID) {
+func (s *scenario) diverge(victims ...base.MemberID) {
 	key := fmt.Append(nil, "k", s.acked)
 	tamper := func(f func(*raftpb.Message)) {
 		s.c.chaos.mu.Lock()
@@ -95,9 +95,9 @@ func (s *scene) diverge(victims ...base.MemberID) {
 	tamper(nil)
 }
 
-// restartingScene returns a cluster whose members stop for a repair. s.b is a follower.
-func restartingScene(t *testing.T, members int) *scene {
-	s := &scene{t: t, c: newCluster(plainSeed, members, nothing)}
+// restartingScenario returns a cluster whose members stop for a repair. s.b is a follower.
+func restartingScenario(t *testing.T, members int) *scenario {
+	s := &scenario{t: t, c: newCluster(plainSeed, members, nothing)}
 	for _, b := range s.c.present() {
 		b.restarts = true
 		s.revive(b)
@@ -119,7 +119,7 @@ func TestDivergenceRepaired(t *testing.T) {
 			}
 			t.Run(fmt.Sprint("leads ", leads, ", ", e.name), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					s := restartingScene(t, 3)
+					s := restartingScenario(t, 3)
 					defer s.end()
 					s.allEqual(25 * time.Second) // the next comparison is ten seconds away
 					l, start := s.b.life.Load(), time.Now()
@@ -166,10 +166,10 @@ func TestDivergenceStays(t *testing.T) {
 	for _, c := range []struct{ members, differ, down int }{{2, 1, 0}, {3, 2, 0}, {3, 1, 1}, {5, 2, 0}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := restartingScene(t, c.members)
+				s := restartingScenario(t, c.members)
 				defer s.end()
 				leader := s.c.leader()
-				followers := slices.DeleteFunc(s.c.present(), func(b *box) bool { return b == leader.box })
+				followers := slices.DeleteFunc(s.c.present(), func(b *node) bool { return b == leader.node })
 				var victims []base.MemberID
 				for _, b := range followers[:c.differ] {
 					victims = append(victims, b.life.Load().ID())
@@ -198,9 +198,9 @@ func TestDivergenceStays(t *testing.T) {
 
 // allEqual waits, up to the given time limit, until each member has confirmed that its data matches the other
 // members'.
-func (s *scene) allEqual(within time.Duration) {
+func (s *scenario) allEqual(within time.Duration) {
 	s.t.Helper()
-	start := map[*box]time.Time{}
+	start := map[*node]time.Time{}
 	for _, b := range s.c.present() {
 		start[b] = b.clock.Now()
 	}
@@ -223,11 +223,11 @@ func TestCopyIsNoWitness(t *testing.T) {
 	for _, copiedBefore := range []bool{false, true} {
 		t.Run(fmt.Sprint("copied before ", copiedBefore), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newScene(t, plainSeed, 3, false)
+				s := newScenario(t, plainSeed, 3, false)
 				defer s.end()
 				s.write(100)
-				good := s.c.leader().box
-				others := slices.DeleteFunc(s.c.present(), func(b *box) bool { return b == good })
+				good := s.c.leader().node
+				others := slices.DeleteFunc(s.c.present(), func(b *node) bool { return b == good })
 				bad, copied := others[0], others[1]
 				victim := bad.life.Load().ID()
 				s.stop(copied)
@@ -249,7 +249,7 @@ func TestCopyIsNoWitness(t *testing.T) {
 				s.revive(copied)
 				passTime(t.Context(), 25*time.Second)
 				s.wantWithdrawn(want...)
-				for _, b := range []*box{copied, good} {
+				for _, b := range []*node{copied, good} {
 					s.stop(b)
 					s.revive(b)
 					passTime(t.Context(), 25*time.Second)

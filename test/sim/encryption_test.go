@@ -39,7 +39,7 @@ const plain = "plain"
 
 // addKey makes the next startup encrypt under a new outer key. The older outer keys are kept, because the
 // keyring may be encrypted under any of them.
-func (b *box) addKey() {
+func (b *node) addKey() {
 	older := strings.TrimPrefix(strings.TrimPrefix(b.keys, plain), ",")
 	b.keys = strings.TrimSuffix(fmt.Sprintf("env:K%d,%s", strings.Count(b.keys, "env:")+1, older), ",")
 }
@@ -85,7 +85,7 @@ func rotateKeys(h *history, rng *rand.Rand) (end func()) {
 // searchLocked reports a problem if a member with encryption enabled writes plaintext. A segment that was
 // started without encryption may get a plaintext sidecar, because the sidecar's keys are in the segment
 // anyway.
-func (b *box) searchLocked() {
+func (b *node) searchLocked() {
 	if !b.encrypts() {
 		b.disk.OnWrite(nil)
 		return
@@ -127,7 +127,7 @@ func (c *cluster) converted() {
 }
 
 // search reports the files below a directory that have a key in plaintext.
-func (b *box) search(dir string) {
+func (b *node) search(dir string) {
 	names, err := b.disk.List(dir)
 	for _, name := range names {
 		if strings.HasPrefix(name, datadir.ReplacedPrefix) {
@@ -150,4 +150,4 @@ func (b *box) search(dir string) {
 	}
 }
 
-func (b *box) encrypts() bool { return b.keys != "" && !strings.HasPrefix(b.keys, plain) }
+func (b *node) encrypts() bool { return b.keys != "" && !strings.HasPrefix(b.keys, plain) }

@@ -34,18 +34,18 @@ func crashMode(rng *rand.Rand) memfs.CrashMode {
 }
 
 // cut cuts the power of some machines at the same time.
-func cut(rng *rand.Rand, boxes ...*box) (end func()) {
-	for _, b := range boxes {
+func cut(rng *rand.Rand, nodes ...*node) (end func()) {
+	for _, b := range nodes {
 		b.c.mu.Lock()
 		b.broken = true
 		b.disk.PowerOff()
 		b.c.mu.Unlock()
 	}
-	for _, b := range boxes {
+	for _, b := range nodes {
 		b.powerCut(crashMode(rng))
 	}
 	return func() {
-		for _, b := range boxes {
+		for _, b := range nodes {
 			b.revive()
 		}
 	}
@@ -66,7 +66,7 @@ var faults = []fault{
 		var ends []func()
 		for range (len(h.c.present()) - 1) / 2 {
 			if h.c.until(10*time.Second, func() bool { return h.c.leader() != nil }) {
-				ends = append(ends, cut(rng, h.c.leader().box))
+				ends = append(ends, cut(rng, h.c.leader().node))
 			}
 		}
 		return func() {
@@ -122,11 +122,11 @@ var faults = []fault{
 	}},
 	{"one cannot dial another", 2, goOn, func(h *history, rng *rand.Rand) func() {
 		p := h.c.some(rng, 2)
-		return h.on(weather{shut: true}, road{p[0].place, p[1].place})
+		return h.on(weather{shut: true}, link{p[0].place, p[1].place})
 	}},
 	{"two cannot reach each other", 2, goOn, func(h *history, rng *rand.Rand) func() {
 		p := h.c.some(rng, 2)
-		return h.on(weather{swallowed: true}, road{p[0].place, p[1].place}, road{p[1].place, p[0].place})
+		return h.on(weather{swallowed: true}, link{p[0].place, p[1].place}, link{p[1].place, p[0].place})
 	}},
 	{"split", 3, goOn, func(h *history, rng *rand.Rand) func() {
 		all := h.c.some(rng, len(h.c.present()))
@@ -236,13 +236,13 @@ func cutAtStep(h *history, rng *rand.Rand) (end func()) {
 }
 
 func flapping(h *history, rng *rand.Rand) (end func()) {
-	roads, w := h.c.around(h.c.either(rng)), []weather{{shut: true}, {swallowed: true}}[rng.IntN(2)]
+	links, w := h.c.around(h.c.either(rng)), []weather{{shut: true}, {swallowed: true}}[rng.IntN(2)]
 	ctx, cancel := context.WithCancel(context.Background())
 	done := h.job(func() {
 		for ctx.Err() == nil {
-			h.c.net.change(w, roads...)
+			h.c.net.change(w, links...)
 			passTime(ctx, time.Duration(50+rng.IntN(800))*time.Millisecond)
-			h.c.net.heal(roads...)
+			h.c.net.heal(links...)
 			passTime(ctx, time.Duration(50+rng.IntN(800))*time.Millisecond)
 		}
 	})
@@ -257,7 +257,7 @@ func moveLeader(h *history, rng *rand.Rand) (end func()) {
 			defer cancel()
 			// It may have lost the leadership already, or the other member may be down.
 			_, err := l.Server.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(to.ID())})
-			h.c.journal.note("leadership from %s to %s: %v", l.box.name, to.box.name, err)
+			h.c.journal.note("leadership from %s to %s: %v", l.node.name, to.node.name, err)
 		}
 	})
 	return nil
@@ -294,43 +294,43 @@ func defragment(h *history, rng *rand.Rand) (end func()) {
 }
 
 // driveOf returns the current drive of a member.
-func (h *history) driveOf(b *box) *drive {
+func (h *history) driveOf(b *node) *drive {
 	h.c.mu.Lock()
 	defer h.c.mu.Unlock()
 	return b.drive
 }
 
-// on applies the faults in w to the given roads until the returned function is called.
-func (h *history) on(w weather, roads ...road) (end func()) {
-	h.c.net.change(w, roads...)
-	return func() { h.c.net.heal(roads...) }
+// on applies the faults in w to the given links until the returned function is called.
+func (h *history) on(w weather, links ...link) (end func()) {
+	h.c.net.change(w, links...)
+	return func() { h.c.net.heal(links...) }
 }
 
-// from returns the roads from one box to others.
-func (c *cluster) from(b *box) (roads []road) {
+// from returns the links from one node to others.
+func (c *cluster) from(b *node) (links []link) {
 	for _, other := range c.present() {
 		if other != b {
-			roads = append(roads, road{b.place, other.place})
+			links = append(links, link{b.place, other.place})
 		}
 	}
-	return roads
+	return links
 }
 
-func (c *cluster) to(b *box) (roads []road) {
+func (c *cluster) to(b *node) (links []link) {
 	for _, r := range c.from(b) {
-		roads = append(roads, road{r.to, r.from})
+		links = append(links, link{r.to, r.from})
 	}
-	return roads
+	return links
 }
 
-func (c *cluster) around(b *box) []road { return append(c.from(b), c.to(b)...) }
+func (c *cluster) around(b *node) []link { return append(c.from(b), c.to(b)...) }
 
-// between returns the roads between two groups, in both directions.
-func between(one, other []*box) (roads []road) {
+// between returns the links between two groups, in both directions.
+func between(one, other []*node) (links []link) {
 	for _, a := range one {
 		for _, b := range other {
-			roads = append(roads, road{a.place, b.place}, road{b.place, a.place})
+			links = append(links, link{a.place, b.place}, link{b.place, a.place})
 		}
 	}
-	return roads
+	return links
 }

@@ -102,7 +102,7 @@ func (s script) play() (*witness.Record, *journal) {
 		}
 	}
 	c.end()
-	for _, b := range c.boxes {
+	for _, b := range c.nodes {
 		rec.Members = append(rec.Members, b.name)
 	}
 	rec.Journal = c.journal.plan

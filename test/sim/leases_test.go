@@ -33,7 +33,7 @@ func (k *client) holdLeases() {
 			}
 			alive := witness.Operation{Kind: witness.KeepAlive, Lease: lease}
 			k.do(&alive)
-			if alive.Outcome == witness.Refused {
+			if alive.Outcome == witness.Rejected {
 				break
 			}
 		}

@@ -46,19 +46,19 @@ type outage struct {
 	name string
 	// begin starts the fault on member b. If the fault needs a second member, it uses the "other" argument.
 	// The returned function may be nil if cluster.calm is enough to end the fault.
-	begin func(h *history, rng *rand.Rand, b, other *box) (end func())
+	begin func(h *history, rng *rand.Rand, b, other *node) (end func())
 	// excused is the number of members that need not serve: 1 excuses member b, and 2 also excuses the other
 	// member.
 	excused int
 }
 
 var outages = []outage{
-	{"crashed forever", func(_ *history, rng *rand.Rand, b, _ *box) func() { return cut(rng, b) }, 1},
-	{"paused forever", func(_ *history, _ *rand.Rand, b, _ *box) func() {
+	{"crashed forever", func(_ *history, rng *rand.Rand, b, _ *node) func() { return cut(rng, b) }, 1},
+	{"paused forever", func(_ *history, _ *rand.Rand, b, _ *node) func() {
 		b.halt()
 		return nil
 	}, 1},
-	{"disk stalled forever", func(h *history, _ *rand.Rand, b, _ *box) func() {
+	{"disk stalled forever", func(h *history, _ *rand.Rand, b, _ *node) func() {
 		h.driveOf(b).hold()
 		return nil
 	}, 1},
@@ -72,11 +72,11 @@ var outages = []outage{
 	partition("outgoing packets lost forever", weather{swallowed: true}, (*cluster).from),
 	partition("incoming packets lost forever", weather{swallowed: true}, (*cluster).to),
 	// Either end of a broken link may be the one that cannot reach the leader.
-	{"one link cut forever", func(h *history, _ *rand.Rand, b, other *box) func() {
-		return h.on(weather{swallowed: true}, road{b.place, other.place}, road{other.place, b.place})
+	{"one link cut forever", func(h *history, _ *rand.Rand, b, other *node) func() {
+		return h.on(weather{swallowed: true}, link{b.place, other.place}, link{other.place, b.place})
 	}, 2},
-	{"one link cut one way forever", func(h *history, _ *rand.Rand, b, other *box) func() {
-		return h.on(weather{swallowed: true}, road{b.place, other.place})
+	{"one link cut one way forever", func(h *history, _ *rand.Rand, b, other *node) func() {
+		return h.on(weather{swallowed: true}, link{b.place, other.place})
 	}, 2},
 
 	fullForever("whole disk full forever", wholeDisk),
@@ -92,12 +92,12 @@ var diskOutages = []string{
 	"disk stalled forever", "whole disk full forever", "raft log disk full forever", "data disk full forever",
 }
 
-func partition(name string, w weather, roads func(*cluster, *box) []road) outage {
-	return outage{name, func(h *history, _ *rand.Rand, b, _ *box) func() { return h.on(w, roads(h.c, b)...) }, 1}
+func partition(name string, w weather, links func(*cluster, *node) []link) outage {
+	return outage{name, func(h *history, _ *rand.Rand, b, _ *node) func() { return h.on(w, links(h.c, b)...) }, 1}
 }
 
 func fullForever(name string, v volume) outage {
-	return outage{name, func(h *history, _ *rand.Rand, b, _ *box) func() {
+	return outage{name, func(h *history, _ *rand.Rand, b, _ *node) func() {
 		b.keepFull(v)
 		return h.every(restartDelay, b.revive)
 	}, 1}
@@ -105,7 +105,7 @@ func fullForever(name string, v volume) outage {
 
 // snapshotOntoSmallDisk lets a member with a small disk fall so far behind that it needs a snapshot.
 // The disk is large enough for that, so the member must serve like any other.
-func snapshotOntoSmallDisk(h *history, rng *rand.Rand, b, _ *box) (end func()) {
+func snapshotOntoSmallDisk(h *history, rng *rand.Rand, b, _ *node) (end func()) {
 	b.shrinkDisk(rng)
 	reconnect := h.on(weather{shut: true}, h.c.around(b)...)
 	h.awaitWrites(200)
@@ -114,7 +114,7 @@ func snapshotOntoSmallDisk(h *history, rng *rand.Rand, b, _ *box) (end func()) {
 }
 
 // damageForever simulates a dying disk, which soon exceeds the number of repairs that a member allows.
-func damageForever(h *history, rng *rand.Rand, b, _ *box) (end func()) {
+func damageForever(h *history, rng *rand.Rand, b, _ *node) (end func()) {
 	if !b.allowDamage() {
 		return nil
 	}
@@ -129,7 +129,7 @@ func damageForever(h *history, rng *rand.Rand, b, _ *box) (end func()) {
 
 // damageNeededEntry damages an entry that member b has only on disk and that the other member lacks. If b was
 // the leader, it is the leader again by the time the other member asks for the entry.
-func damageNeededEntry(h *history, _ *rand.Rand, b, other *box) (end func()) {
+func damageNeededEntry(h *history, _ *rand.Rand, b, other *node) (end func()) {
 	if !b.allowDamage() {
 		return nil
 	}
@@ -150,7 +150,7 @@ func damageNeededEntry(h *history, _ *rand.Rand, b, other *box) (end func()) {
 	}
 	c.mu.Unlock()
 
-	if l := b.life.Load(); l != nil && leader != nil && leader.box == b {
+	if l := b.life.Load(); l != nil && leader != nil && leader.node == b {
 		c.until(probeTime, func() bool {
 			now := c.leader()
 			if now != nil && now != l {
@@ -177,8 +177,8 @@ func (h *history) endure(s script) {
 		return
 	}
 	// A member that has had damage may still exit because of it, so it belongs to the minority.
-	first := c.damagedBox()
-	var excused []*box
+	first := c.damagedNode()
+	var excused []*node
 	if first != nil {
 		excused = append(excused, first)
 	} else {
@@ -186,7 +186,7 @@ func (h *history) endure(s script) {
 		first = c.either(c.rng)
 		c.aim = anyone
 	}
-	order := slices.DeleteFunc(c.some(c.rng, len(c.present())), func(b *box) bool { return b == first })
+	order := slices.DeleteFunc(c.some(c.rng, len(c.present())), func(b *node) bool { return b == first })
 	order = slices.Insert(order, 0, first)
 
 	// Some outages take a while to set up and need a healthy cluster during that time. They are at the end of
@@ -194,7 +194,7 @@ func (h *history) endure(s script) {
 	planned := slices.Clone(s.outages)
 	slices.SortStableFunc(planned, func(a, b outage) int { return b.position() - a.position() })
 	var names []string
-	badDisk := map[*box]bool{}
+	badDisk := map[*node]bool{}
 	for i, o := range planned {
 		pair := order[2*i : 2*i+2]
 		name := fmt.Sprintf("%q at %s", o.name, pair[0].name)
@@ -209,7 +209,7 @@ func (h *history) endure(s script) {
 
 	var checks sync.WaitGroup
 	for _, b := range order {
-		v := &visitor{h: h, box: b, client: h.load.newClient(), during: strings.Join(names, " and ")}
+		v := &visitor{h: h, node: b, client: h.load.newClient(), during: strings.Join(names, " and ")}
 		v.badDisk = badDisk[b]
 		if slices.Contains(excused, b) {
 			checks.Go(v.checkProbes)
@@ -229,7 +229,7 @@ func (o outage) position() int {
 // record, so they are checked for safety too.
 type visitor struct {
 	h      *history
-	box    *box
+	node   *node
 	client *client
 	during string // the outages, for messages
 	// badDisk means that the member's disk is full or stalled, and that it has no other fault.
@@ -254,7 +254,7 @@ func (v *visitor) checkServes() {
 	renew := func() bool { return v.send(witness.Operation{Kind: witness.KeepAlive, Lease: lease}) }
 	watch := func() bool {
 		v.lastError = fmt.Sprintf("no event for revision %d", v.revision)
-		return v.h.watchers.reachedAt(v.box) >= v.revision
+		return v.h.watchers.reachedAt(v.node) >= v.revision
 	}
 	if !v.await("a lease grant", grant) {
 		return
@@ -268,7 +268,7 @@ func (v *visitor) checkServes() {
 		passTime(context.Background(), 250*time.Millisecond)
 	}
 	if v.await("/livez and /readyz", func() bool { return v.probe("/livez") && v.probe("/readyz") }) {
-		c.journal.note("%s served with %v of downtime", v.box.name, v.downtime.Round(time.Millisecond))
+		c.journal.note("%s served with %v of downtime", v.node.name, v.downtime.Round(time.Millisecond))
 	}
 	v.send(witness.Operation{Kind: witness.Revoke, Lease: lease}) // otherwise it expires
 }
@@ -283,7 +283,7 @@ func (v *visitor) await(what string, try func() bool) bool {
 	}
 	if !ok || v.downtime > maxDowntime {
 		c.problem("during %s, the healthy member %s was unavailable for %v, want at most %v; it held up %s: %s",
-			v.during, v.box.name, v.downtime.Round(time.Millisecond), maxDowntime, what, v.lastError)
+			v.during, v.node.name, v.downtime.Round(time.Millisecond), maxDowntime, what, v.lastError)
 		return false
 	}
 	return true
@@ -296,7 +296,7 @@ func (v *visitor) checkProbes() {
 	honest := v.h.c.until(probeTime, func() bool { return !v.probe("/readyz") || v.write() && v.read() })
 	if !honest {
 		v.h.c.problem("during %s, %s passed /readyz for %v while its requests failed: %s",
-			v.during, v.box.name, probeTime, v.lastError)
+			v.during, v.node.name, probeTime, v.lastError)
 	}
 
 	// etcd exits when it runs out of space, which makes its clients move. A member that keeps running
@@ -307,12 +307,12 @@ func (v *visitor) checkProbes() {
 	}
 	committed := leader.Server.Applied()
 	released := v.h.c.until(maxDowntime, func() bool {
-		l := v.box.life.Load()
+		l := v.node.life.Load()
 		return l == nil || !l.serves() || l.Server.Applied() >= committed || l.Server.Health.Withdrawn()
 	})
 	if !released {
 		v.h.c.problem("during %s, %s kept its clients although it did not apply entry %d within %v",
-			v.during, v.box.name, committed, maxDowntime)
+			v.during, v.node.name, committed, maxDowntime)
 	}
 }
 
@@ -335,7 +335,7 @@ func (v *visitor) read() bool {
 func (v *visitor) key() string { return fmt.Sprint(witness.KeyPrefix, "visitor", v.client.id) }
 
 func (v *visitor) send(op witness.Operation) bool {
-	v.client.doAt(v.box, &op)
+	v.client.doAt(v.node, &op)
 	if op.Outcome != witness.OK {
 		v.lastError = op.Error
 	}
@@ -346,7 +346,7 @@ func (v *visitor) send(op witness.Operation) bool {
 func (v *visitor) probe(path string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	_, err := v.box.ask(ctx, func(l *life) error {
+	_, err := v.node.ask(ctx, func(l *life) error {
 		pages := httpserver.NewMetricsHandler(httpserver.Config{
 			Health: l.Server, Problems: l.Server.Health.ProblemTexts, Storage: l.Server.Health, Observe: l.metrics,
 			Metrics: http.NotFoundHandler(), Logger: zap.NewNop(),
@@ -389,8 +389,8 @@ func TestLiveness(t *testing.T) {
 func TestLivenessCheckFails(t *testing.T) {
 	skipIfShort(t)
 	for _, o := range []outage{
-		{"majority crashed", func(_ *history, rng *rand.Rand, b, other *box) func() { return cut(rng, b, other) }, 2},
-		{"majority keeps crashing", func(h *history, _ *rand.Rand, b, other *box) func() {
+		{"majority crashed", func(_ *history, rng *rand.Rand, b, other *node) func() { return cut(rng, b, other) }, 2},
+		{"majority keeps crashing", func(h *history, _ *rand.Rand, b, other *node) func() {
 			return h.every(time.Second, func() {
 				b.powerCut(memfs.CrashKill)
 				other.powerCut(memfs.CrashKill)

@@ -38,9 +38,9 @@ var smallSizes = app.Sizes{
 // peerPatience is how long a connection to the peer port may be idle.
 const peerPatience = 5 * time.Second
 
-// box is the machine of a member, with its address, disk and clock. It remains when the member
+// node is the machine of a member, with its address, disk and clock. It remains when the member
 // restarts.
-type box struct {
+type node struct {
 	c       *cluster
 	place   int
 	name    string
@@ -81,8 +81,8 @@ type box struct {
 // life is one run of a member's process.
 type life struct {
 	*app.Member
-	box    *box
-	disk   *memfs.Mem    // the box gets a different disk after a power cut
+	node   *node
+	disk   *memfs.Mem    // the node gets a different disk after a power cut
 	number int64         // counted from 1 across all members
 	gone   chan struct{} // closed when the member has left the network
 	host   *host
@@ -110,9 +110,9 @@ func (l *life) serves() bool {
 	}
 }
 
-func (b *box) url() string { return "http://" + address(b.place) }
+func (b *node) url() string { return "http://" + address(b.place) }
 
-func (b *box) config() (*config.Config, error) {
+func (b *node) config() (*config.Config, error) {
 	cfg := config.Default()
 	cfg.Name, cfg.DataDir, cfg.WALDir, cfg.ForceNewCluster = b.name, dataDir, b.walDir, b.force
 	cfg.Raft.SnapshotCount, cfg.Raft.SnapshotCatchUpEntries = 60, 15
@@ -130,14 +130,14 @@ func (b *box) config() (*config.Config, error) {
 
 // start starts the member on its disk. A new member first contacts the other members, and gives up when ctx is
 // done.
-func (b *box) start(ctx context.Context) error {
+func (b *node) start(ctx context.Context) error {
 	b.c.mu.Lock()
 	cfg, err := b.config()
 	if err != nil || ctx.Err() != nil {
 		b.c.mu.Unlock()
 		return cmp.Or(err, ctx.Err())
 	}
-	l := &life{box: b, disk: b.disk, number: b.c.lives.Add(1), gone: make(chan struct{})}
+	l := &life{node: b, disk: b.disk, number: b.c.lives.Add(1), gone: make(chan struct{})}
 	d := newDrive(b.disk, rand.New(rand.NewPCG(b.c.seed, uint64(l.number))), b.c.planted)
 	b.drive, b.broken = d, false
 	if b.again {
@@ -205,7 +205,7 @@ func (b *box) start(ctx context.Context) error {
 
 // startInBackgroundLocked starts a member whose start may fail, or may take long because it repairs
 // the member. Other faults, including power cuts, continue in the meantime.
-func (b *box) startInBackgroundLocked() {
+func (b *node) startInBackgroundLocked() {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	b.ended = ended
@@ -234,23 +234,23 @@ func (b *box) startInBackgroundLocked() {
 }
 
 // mayFailLocked reports whether the faults of the member's disk excuse exiting with err.
-func (b *box) mayFailLocked(err error) bool {
+func (b *node) mayFailLocked(err error) bool {
 	return b.broken || b.damaged || b.starved && errors.Is(err, vfs.ErrNoSpace)
 }
 
-func (b *box) failedLocked(err error) {
+func (b *node) failedLocked(err error) {
 	b.failure = err
 	b.exits++
 }
 
-func (b *box) isDamaged() bool {
+func (b *node) isDamaged() bool {
 	b.c.mu.Lock()
 	defer b.c.mu.Unlock()
 	return b.damaged
 }
 
 // watch stops the member if it reports an unrecoverable error, just as a real process would exit.
-func (b *box) watch(l *life) {
+func (b *node) watch(l *life) {
 	select {
 	case <-l.gone:
 	case err := <-l.Server.Failure():
@@ -283,7 +283,7 @@ func (b *box) watch(l *life) {
 func (l *life) die() {
 	close(l.gone)
 	_ = l.host.Close()
-	l.box.c.net.cutOff(l.box.place)
+	l.node.c.net.cutOff(l.node.place)
 	_ = l.server.Close()
 	l.abandon()
 }
@@ -291,11 +291,11 @@ func (l *life) die() {
 // abandon stops the member's goroutines without a graceful shutdown.
 func (l *life) abandon() {
 	l.Server.Failed(memfs.ErrPowerLost) // otherwise it would wait for the others when it stops
-	l.box.c.ending.Go(func() { _ = l.Stop() })
+	l.node.c.ending.Go(func() { _ = l.Stop() })
 }
 
 // powerCut cuts the power now.
-func (b *box) powerCut(mode memfs.CrashMode) {
+func (b *node) powerCut(mode memfs.CrashMode) {
 	b.c.mu.Lock()
 	b.broken = true
 	b.disk.PowerOff()
@@ -310,7 +310,7 @@ func (b *box) powerCut(mode memfs.CrashMode) {
 }
 
 // crashLocked replaces the disk with the state that it would have after a power cut.
-func (b *box) crashLocked(mode memfs.CrashMode) {
+func (b *node) crashLocked(mode memfs.CrashMode) {
 	b.drive.letGo()
 	b.c.cuts++
 	b.ended = nil // a life that is still stopping has the old disk
@@ -323,7 +323,7 @@ func (b *box) crashLocked(mode memfs.CrashMode) {
 }
 
 // stop starts a graceful shutdown. A faulty disk may delay it.
-func (b *box) stop() {
+func (b *node) stop() {
 	b.c.mu.Lock()
 	starting := b.abort != nil
 	b.c.mu.Unlock()
@@ -357,7 +357,7 @@ func (b *box) stop() {
 }
 
 // hasEnded reports whether no life uses the disk any more.
-func (b *box) hasEnded() bool {
+func (b *node) hasEnded() bool {
 	b.c.mu.Lock()
 	ended := b.ended
 	b.c.mu.Unlock()
@@ -373,7 +373,7 @@ func (b *box) hasEnded() bool {
 }
 
 // halt freezes the machine: no timers, no network, no syncs.
-func (b *box) halt() {
+func (b *node) halt() {
 	b.c.journal.note("%s stands still", b.name)
 	b.pause.shut()
 	b.clock.freeze()
@@ -384,7 +384,7 @@ func (b *box) halt() {
 }
 
 // goOn resumes a machine that the halt method froze.
-func (b *box) goOn() {
+func (b *node) goOn() {
 	b.c.mu.Lock()
 	b.drive.goOn()
 	b.c.mu.Unlock()

@@ -19,7 +19,7 @@ const most = 9
 // the fault has ended, until the round is over. Only one replacement runs at a time.
 func replaceMember(h *history, rng *rand.Rand) (end func()) {
 	// The repair of a damaged member changes the membership too, and needs the only learner slot.
-	if h.c.damagedBox() != nil || len(h.c.boxes) >= most || !h.changing.CompareAndSwap(false, true) {
+	if h.c.damagedNode() != nil || len(h.c.nodes) >= most || !h.changing.CompareAndSwap(false, true) {
 		return nil
 	}
 	h.job(func() {
@@ -39,7 +39,7 @@ func replaceMember(h *history, rng *rand.Rand) (end func()) {
 }
 
 // promote promotes a learner.
-func (c *cluster) promote(b *box) {
+func (c *cluster) promote(b *node) {
 	c.change("the promotion of "+b.name, func(ctx context.Context, l *life) error {
 		_, err := l.Server.Cluster.MemberPromote(ctx, &pb.MemberPromoteRequest{ID: b.id})
 		return err
@@ -50,8 +50,8 @@ func (c *cluster) promote(b *box) {
 }
 
 // expect adds a new learner to the cluster without starting it.
-func (c *cluster) expect() *box {
-	b := c.addBox(config.StateExisting)
+func (c *cluster) expect() *node {
+	b := c.addNode(config.StateExisting)
 	c.mu.Lock()
 	b.left = true // not a member yet
 	c.mu.Unlock()
@@ -73,15 +73,15 @@ func (c *cluster) expect() *box {
 	return b
 }
 
-// joined marks the box as a member of the cluster.
-func (b *box) joined() {
+// joined marks the node as a member of the cluster.
+func (b *node) joined() {
 	b.c.mu.Lock()
 	defer b.c.mu.Unlock()
 	b.left = false
 }
 
 // join adds a learner and starts it.
-func (h *history) join() *box {
+func (h *history) join() *node {
 	b := h.c.expect()
 	if b == nil {
 		return nil
@@ -107,7 +107,7 @@ func (h *history) join() *box {
 }
 
 // remove removes a member from the cluster and stops its machine.
-func (c *cluster) remove(b *box) {
+func (c *cluster) remove(b *node) {
 	ok := c.change("the removal of "+b.name, func(ctx context.Context, l *life) error {
 		res, err := l.Server.Cluster.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 		if err != nil {
@@ -167,7 +167,7 @@ func withURL(ms []*pb.Member, url string) *pb.Member {
 func (c *cluster) nameAt(url string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, b := range c.boxes {
+	for _, b := range c.nodes {
 		if b.url() == url {
 			return b.name
 		}

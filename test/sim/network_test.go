@@ -15,14 +15,14 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// road identifies the connections from one box to another, in one direction.
-type road struct{ from, to int }
+// link identifies the connections from one node to another, in one direction.
+type link struct{ from, to int }
 
-// weather holds the faults of a road.
+// weather holds the faults of a link.
 type weather struct {
 	shut      bool          // connections are closed and new ones are refused
 	swallowed bool          // all bytes are lost
-	filtered  bool          // connections dialed along the road lose all bytes, in both directions
+	filtered  bool          // connections dialed along the link lose all bytes, in both directions
 	delay     time.Duration // minimum delay of each piece
 	jitter    time.Duration // maximum random addition to the delay
 }
@@ -33,10 +33,10 @@ type network struct {
 	mu     sync.Mutex
 	rng    *rand.Rand
 	usual  weather
-	roads  map[road]weather // roads with faults
+	links  map[link]weather // links with faults
 	hosts  map[string]*host // by address
 	places map[string]int
-	frozen map[int]bool // boxes that neither send nor receive
+	frozen map[int]bool // nodes that neither send nor receive
 	conns  []*conn      // not a map, whose order would depend on addresses and so break replay
 }
 
@@ -48,7 +48,7 @@ var (
 func newNetwork(seed uint64) *network {
 	return &network{
 		rng: rand.New(rand.NewPCG(seed, 1)), usual: weather{delay: 200 * time.Microsecond, jitter: 2 * time.Millisecond},
-		roads: map[road]weather{}, hosts: map[string]*host{}, places: map[string]int{}, frozen: map[int]bool{},
+		links: map[link]weather{}, hosts: map[string]*host{}, places: map[string]int{}, frozen: map[int]bool{},
 	}
 }
 
@@ -64,7 +64,7 @@ type host struct {
 
 func address(place int) string { return fmt.Sprintf("10.0.0.%d:2380", place+1) }
 
-// listen opens the address of a box.
+// listen opens the address of a node.
 func (n *network) listen(place int) *host {
 	h := &host{net: n, address: address(place), place: place, queue: make(chan net.Conn, 256), closed: make(chan struct{})}
 	n.mu.Lock()
@@ -114,15 +114,15 @@ type addr string
 func (addr) Network() string  { return "tcp" }
 func (a addr) String() string { return string(a) }
 
-// on returns the faults in effect on the given road.
-func (n *network) on(r road) weather {
+// on returns the faults in effect on the given link.
+func (n *network) on(r link) weather {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.onLocked(r)
 }
 
-func (n *network) onLocked(r road) weather {
-	if w, ok := n.roads[r]; ok {
+func (n *network) onLocked(r link) weather {
+	if w, ok := n.links[r]; ok {
 		return w
 	}
 	return n.usual
@@ -135,14 +135,14 @@ func (n *network) isFrozen(place int) bool {
 }
 
 // latency returns the delay of a piece.
-func (n *network) latency(r road) time.Duration {
+func (n *network) latency(r link) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	w := n.onLocked(r)
 	return w.delay + time.Duration(n.rng.Int64N(int64(w.jitter)+1))
 }
 
-// dial opens a connection from a box to an address.
+// dial opens a connection from a node to an address.
 func (n *network) dial(ctx context.Context, from int, to string, gone func() bool) (net.Conn, error) {
 	n.mu.Lock()
 	place, known := n.places[to]
@@ -150,7 +150,7 @@ func (n *network) dial(ctx context.Context, from int, to string, gone func() boo
 	if !known {
 		return nil, errRefused
 	}
-	there, back := road{from, place}, road{place, from}
+	there, back := link{from, place}, link{place, from}
 	if !passTime(ctx, n.latency(there)+n.latency(back)) {
 		return nil, ctx.Err()
 	}
@@ -183,35 +183,35 @@ func (n *network) dial(ctx context.Context, from int, to string, gone func() boo
 	}
 }
 
-// change sets the faults of the given roads and closes the connections that those faults rule out.
-func (n *network) change(w weather, roads ...road) {
+// change sets the faults of the given links and closes the connections that those faults rule out.
+func (n *network) change(w weather, links ...link) {
 	n.mu.Lock()
-	for _, r := range roads {
-		n.roads[r] = w
+	for _, r := range links {
+		n.links[r] = w
 	}
 	n.mu.Unlock()
 	if w.shut {
-		n.cutWhere(func(c *conn) bool { return n.on(c.out.road).shut })
+		n.cutWhere(func(c *conn) bool { return n.on(c.out.link).shut })
 	}
 }
 
-// heal removes the faults from the given roads, or from all roads if none are given. Connections that lost
+// heal removes the faults from the given links, or from all links if none are given. Connections that lost
 // bytes are closed, because a TCP stream cannot have gaps.
-func (n *network) heal(roads ...road) {
+func (n *network) heal(links ...link) {
 	n.mu.Lock()
-	if len(roads) == 0 {
-		clear(n.roads)
+	if len(links) == 0 {
+		clear(n.links)
 	}
-	for _, r := range roads {
-		delete(n.roads, r)
+	for _, r := range links {
+		delete(n.links, r)
 	}
 	n.mu.Unlock()
 	n.cutWhere(func(c *conn) bool { return c.in.hasLost() || c.out.hasLost() })
 }
 
-// cutOff closes all connections of a box.
+// cutOff closes all connections of a node.
 func (n *network) cutOff(place int) {
-	n.cutWhere(func(c *conn) bool { return c.out.road.from == place || c.out.road.to == place })
+	n.cutWhere(func(c *conn) bool { return c.out.link.from == place || c.out.link.to == place })
 }
 
 func (n *network) cutWhere(which func(*conn) bool) {
@@ -225,7 +225,7 @@ func (n *network) cutWhere(which func(*conn) bool) {
 	}
 }
 
-// freeze suspends or resumes all traffic to and from a box.
+// freeze suspends or resumes all traffic to and from a node.
 func (n *network) freeze(place int, frozen bool) {
 	n.mu.Lock()
 	n.frozen[place] = frozen
@@ -286,8 +286,8 @@ func (c *conn) SetWriteDeadline(t time.Time) error {
 // half is one direction of a connection.
 type half struct {
 	net    *network
-	road   road
-	dialed road // the road along which the connection was opened
+	link   link
+	dialed link // the link along which the connection was opened
 
 	mu      sync.Mutex
 	news    chan struct{} // closed and replaced when something changes
@@ -308,8 +308,8 @@ type piece struct {
 // halfCapacity is the size of the socket buffers for one direction.
 const halfCapacity = 256 << 10
 
-func newHalf(n *network, r, dialed road) *half {
-	return &half{net: n, road: r, dialed: dialed, news: make(chan struct{})}
+func newHalf(n *network, r, dialed link) *half {
+	return &half{net: n, link: r, dialed: dialed, news: make(chan struct{})}
 }
 
 func (h *half) tellLocked() {
@@ -346,7 +346,7 @@ func (h *half) hasLost() bool {
 func (h *half) read(b []byte) (int, error) {
 	for {
 		news := h.nextNews()
-		frozen := h.net.isFrozen(h.road.to)
+		frozen := h.net.isFrozen(h.link.to)
 		h.mu.Lock()
 		now := clock.Real{}.Now()
 		var next time.Time
@@ -355,7 +355,7 @@ func (h *half) read(b []byte) (int, error) {
 			h.mu.Unlock()
 			return 0, os.ErrDeadlineExceeded
 		case h.ended != nil && len(h.queue) == 0:
-			// Return the error even if the box is frozen, because nothing would wake the reader later.
+			// Return the error even if the node is frozen, because nothing would wake the reader later.
 			err := h.ended
 			h.mu.Unlock()
 			return 0, err
@@ -380,9 +380,9 @@ func (h *half) read(b []byte) (int, error) {
 func (h *half) write(b []byte) (n int, err error) {
 	for n < len(b) {
 		news := h.nextNews()
-		frozen := h.net.isFrozen(h.road.from)
-		swallowed := h.net.on(h.road).swallowed || h.net.on(h.dialed).filtered
-		late := h.net.latency(h.road)
+		frozen := h.net.isFrozen(h.link.from)
+		swallowed := h.net.on(h.link).swallowed || h.net.on(h.dialed).filtered
+		late := h.net.latency(h.link)
 		h.mu.Lock()
 		now := clock.Real{}.Now()
 		switch {

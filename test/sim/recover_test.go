@@ -54,7 +54,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	if survivors%2 == 0 {
 		seed = encryptedSeed
 	}
-	s := newScene(t, seed, members, members == 4)
+	s := newScenario(t, seed, members, members == 4)
 	defer s.end()
 	rng := rand.New(rand.NewPCG(uint64(members), uint64(survivors)))
 	acked := map[string]int64{} // revisions
@@ -114,7 +114,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	if want := survivors >= members-membership.Quorum(members)+1; p.NothingLost != want {
 		t.Errorf("nothing lost: %v; the reports:\n%s", p.NothingLost, reports)
 	}
-	b := s.c.boxes[int(p.Survivor.Name[1]-'0')]
+	b := s.c.nodes[int(p.Survivor.Name[1]-'0')]
 	s.takePlan(disk, b)
 	if rc, out, stderr := b.etcdutl(b.disk, "recover", "apply", "plan", dataDir, "--yes"); rc != 0 {
 		t.Fatalf("recover apply exited with code %d, want 0:\n%s%s", rc, out, stderr)
@@ -146,7 +146,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 func TestRecoverYoung(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
-		s := newScene(t, plainSeed, 4, false)
+		s := newScenario(t, plainSeed, 4, false)
 		defer s.end()
 		s.put("k")
 		disk := memfs.NewMem()
@@ -180,7 +180,7 @@ func TestRecoverYoung(t *testing.T) {
 
 // joinsRecovered adds a member to the new cluster that member b belongs to. The added member must receive the
 // data from before the recovery, which is not in the raft log.
-func (s *scene) joinsRecovered(b *box) {
+func (s *scenario) joinsRecovered(b *node) {
 	joining := s.c.expect()
 	joining.joined()
 	s.revive(joining)
@@ -191,7 +191,7 @@ func (s *scene) joinsRecovered(b *box) {
 }
 
 // endsOld starts a member of the lost cluster by mistake.
-func (s *scene) endsOld(b *box) {
+func (s *scenario) endsOld(b *node) {
 	s.revive(b)
 	s.c.must("the old member to end", func() bool {
 		select {
@@ -203,13 +203,13 @@ func (s *scene) endsOld(b *box) {
 	})
 }
 
-func (s *scene) takePlan(from *memfs.Mem, b *box) {
+func (s *scenario) takePlan(from *memfs.Mem, b *node) {
 	s.disk = b.disk
 	s.takeFile(from, "plan")
 }
 
 // etcdutl runs the etcdutl program on this machine.
-func (b *box) etcdutl(disk vfs.FS, args ...string) (rc int, stdout, stderr string) {
+func (b *node) etcdutl(disk vfs.FS, args ...string) (rc int, stdout, stderr string) {
 	var out, errOut bytes.Buffer
 	if b.keys != "" {
 		args = append(args, "--encryption-key", b.keys)
@@ -252,13 +252,13 @@ func TestRecoverPowerCuts(t *testing.T) {
 	skipIfShort(t)
 	for _, ownDisk := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newScene(t, plainSeed, 3, ownDisk)
+			s := newScenario(t, plainSeed, 3, ownDisk)
 			defer s.end()
 			s.write(30)
 			for _, b := range s.c.present() {
 				s.stop(b)
 			}
-			b := s.c.boxes[0]
+			b := s.c.nodes[0]
 			util := func(disk *memfs.Mem, args ...string) (stdout string, ok bool) {
 				rc, stdout, _ := b.etcdutl(disk, append([]string{"recover"}, args...)...)
 				return stdout, rc == 0
@@ -336,13 +336,13 @@ func TestRecoverPowerCuts(t *testing.T) {
 func TestRecoverDamage(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
-		s := newScene(t, plainSeed, 3, false)
+		s := newScenario(t, plainSeed, 3, false)
 		defer s.end()
 		s.write(900)
 		for _, b := range s.c.present() {
 			b.powerCut(memfs.CrashLose)
 		}
-		b := s.c.boxes[0]
+		b := s.c.nodes[0]
 		s.c.must("its end", b.hasEnded)
 		read := func(disk *memfs.Mem) (r lostquorum.Report, stderr string) {
 			_, out, stderr := b.etcdutl(disk, "recover", "report", dataDir)

@@ -26,13 +26,13 @@ import (
 var allRepairs = flag.Bool("sim.repairs", false, "play all cases of repairs, not a sample")
 
 // down kills a follower, whose files may then be damaged, and returns its ID.
-func (s *scene) down() base.MemberID {
+func (s *scenario) down() base.MemberID {
 	s.t.Helper()
 	s.c.must("a follower", func() bool { s.b = s.follower(); return s.b != nil })
 	return s.kill()
 }
 
-func (s *scene) kill() base.MemberID {
+func (s *scenario) kill() base.MemberID {
 	passTime(context.Background(), 2*time.Second) // it stores its progress
 	id := s.b.life.Load().ID()
 	s.b.powerCut(memfs.CrashKill)
@@ -41,7 +41,7 @@ func (s *scene) kill() base.MemberID {
 }
 
 // spoil damages the files so that the next startup needs the given kind of repair.
-func (s *scene) spoil(kind string) {
+func (s *scenario) spoil(kind string) {
 	s.t.Helper()
 	if kind == scrub.Identity {
 		name := s.newest(s.walDir(), ".wal")
@@ -64,7 +64,7 @@ func (s *scene) spoil(kind string) {
 }
 
 // named returns the paths in one of the damaged member's directories whose names contain the given substring.
-func (s *scene) named(dir, part string) (all []string) {
+func (s *scenario) named(dir, part string) (all []string) {
 	s.t.Helper()
 	names, err := s.b.disk.List(dir)
 	must(s.t, err)
@@ -76,8 +76,8 @@ func (s *scene) named(dir, part string) (all []string) {
 	return all
 }
 
-// allVote waits until each box corresponds to exactly one voter and the repair has finished.
-func (s *scene) allVote() {
+// allVote waits until each node corresponds to exactly one voter and the repair has finished.
+func (s *scenario) allVote() {
 	s.t.Helper()
 	s.c.must("every member to vote", func() bool {
 		members, n := s.b.life.Load().Server.Machine().Members, len(s.c.present())
@@ -87,7 +87,7 @@ func (s *scene) allVote() {
 }
 
 // isRenewed checks a member that has been repaired once. The "old" argument is its ID before the repair.
-func (s *scene) isRenewed(kind string, old base.MemberID) {
+func (s *scenario) isRenewed(kind string, old base.MemberID) {
 	s.t.Helper()
 	s.allVote()
 	s.equal()
@@ -105,7 +105,7 @@ func (s *scene) isRenewed(kind string, old base.MemberID) {
 	s.b.damaged = false
 	s.write(1)
 	s.revive(s.b)
-	others := slices.DeleteFunc(s.c.present(), func(b *box) bool { return b == s.b })
+	others := slices.DeleteFunc(s.c.present(), func(b *node) bool { return b == s.b })
 	others[0].powerCut(memfs.CrashLose)
 	s.write(2)
 	others[1].powerCut(memfs.CrashLose)
@@ -114,7 +114,7 @@ func (s *scene) isRenewed(kind string, old base.MemberID) {
 }
 
 // whileWriting runs f while clients write to the cluster.
-func (s *scene) whileWriting(f func() error) error {
+func (s *scenario) whileWriting(f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
 	for len(done) == 0 {
@@ -138,7 +138,7 @@ func TestRenewal(t *testing.T) {
 			}
 			t.Run(v.suffix+", "+h.name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					s := newScene(t, []uint64{plainSeed, encryptedSeed}[(i+j/2)%2], 3, false)
+					s := newScenario(t, []uint64{plainSeed, encryptedSeed}[(i+j/2)%2], 3, false)
 					defer s.end()
 					s.write(200)
 					old := s.down()
@@ -186,7 +186,7 @@ func TestRenewalPowerCuts(t *testing.T) {
 			cut = false // in case -run filters this subtest out
 			t.Run(fmt.Sprint(kind, " ", n), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					s := newScene(t, []uint64{plainSeed, encryptedSeed}[n/2%2], 3, false)
+					s := newScenario(t, []uint64{plainSeed, encryptedSeed}[n/2%2], 3, false)
 					defer s.end()
 					s.write(5)
 					s.c.must("a follower", func() bool { s.b = s.follower(); return s.b != nil })
@@ -199,8 +199,8 @@ func TestRenewalPowerCuts(t *testing.T) {
 					cut = s.startUntil(n)
 					s.b.powerCut(modes[n%len(modes)])
 					if l := s.c.leader(); l != nil && n%2 == 0 {
-						l.box.powerCut(memfs.CrashLose)
-						s.revive(l.box)
+						l.node.powerCut(memfs.CrashLose)
+						s.revive(l.node)
 					}
 					s.c.mu.Lock()
 					s.b.failure = nil
@@ -215,7 +215,7 @@ func TestRenewalPowerCuts(t *testing.T) {
 
 // startUntil starts the member and cuts its power before the n'th modification of its disk. It returns false
 // if the repair finishes first.
-func (s *scene) startUntil(n int) bool {
+func (s *scenario) startUntil(n int) bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	disk, at := s.disk, s.disk.Ops()+n
@@ -238,7 +238,7 @@ func TestRenewalLayouts(t *testing.T) {
 	skipIfShort(t)
 	for _, kind := range renewals {
 		synctest.Test(t, func(t *testing.T) {
-			s := newScene(t, encryptedSeed, 3, true)
+			s := newScenario(t, encryptedSeed, 3, true)
 			defer s.end()
 			s.write(70)
 			s.c.lockUp()
@@ -259,7 +259,7 @@ func TestRenewalLayouts(t *testing.T) {
 
 // staysDown checks that the member refuses to start for the given reason, without changing the membership
 // or its raft log.
-func (s *scene) staysDown(reason string) {
+func (s *scenario) staysDown(reason string) {
 	s.t.Helper()
 	state := func() string {
 		log, err := vfs.ReadFile(s.disk, s.newest(s.walDir(), ".wal"), 1<<20)
@@ -269,7 +269,7 @@ func (s *scene) staysDown(reason string) {
 	}
 	before := state()
 	err := s.b.start(context.Background())
-	s.isRefused(err)
+	s.isRejected(err)
 	if err == nil || !strings.Contains(err.Error(), reason) {
 		s.t.Fatalf("%v, want %q", err, reason)
 	}
@@ -278,30 +278,30 @@ func (s *scene) staysDown(reason string) {
 	}
 }
 
-// TestRenewalRefused covers the rejections that need a whole cluster. Package repair tests all of the
+// TestRenewalRejected covers the rejections that need a whole cluster. Package repair tests all of the
 // leader's conditions.
-func TestRenewalRefused(t *testing.T) {
+func TestRenewalRejected(t *testing.T) {
 	skipIfShort(t)
-	for name, play := range map[string]func(s *scene, kind string, old base.MemberID){
-		"switched off": func(s *scene, _ string, _ base.MemberID) {
+	for name, play := range map[string]func(s *scenario, kind string, old base.MemberID){
+		"switched off": func(s *scenario, _ string, _ base.MemberID) {
 			s.b.noRepair = true
 			s.staysDown("is damaged")
 		},
-		"no quorum without it": func(s *scene, kind string, old base.MemberID) {
-			other := s.c.leader().box
+		"no quorum without it": func(s *scenario, kind string, old base.MemberID) {
+			other := s.c.leader().node
 			other.powerCut(memfs.CrashLose)
 			s.staysDown("no leader answers")
 			s.revive(other)
 			s.revive(s.b)
 			s.isRenewed(kind, old)
 		},
-		"removed": func(s *scene, _ string, old base.MemberID) {
+		"removed": func(s *scenario, _ string, old base.MemberID) {
 			_, err := s.c.leader().Server.Cluster.MemberRemove(context.Background(), &pb.MemberRemoveRequest{ID: uint64(old)})
 			must(s.t, err)
 			passTime(context.Background(), time.Second)
 			s.staysDown("is not a member")
 		},
-		"too often": func(s *scene, kind string, _ base.MemberID) {
+		"too often": func(s *scenario, kind string, _ base.MemberID) {
 			times, reason, wait := 3, "replace the disk", 7*24*time.Hour
 			if kind == scrub.Identity {
 				times, reason, wait = 2, "within a day", 24*time.Hour
@@ -332,7 +332,7 @@ func TestRenewalRefused(t *testing.T) {
 			}
 			t.Run(name+", "+kind, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					s := newScene(t, plainSeed, 3, false)
+					s := newScenario(t, plainSeed, 3, false)
 					defer s.end()
 					s.write(70)
 					old := s.down()
@@ -348,7 +348,7 @@ func TestRenewalRefused(t *testing.T) {
 func TestRepairLimit(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
-		s := newScene(t, plainSeed, 3, false)
+		s := newScenario(t, plainSeed, 3, false)
 		defer s.end()
 		s.write(400)
 		s.down()

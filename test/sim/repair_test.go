@@ -86,7 +86,7 @@ func TestRepair(t *testing.T) {
 			for _, h := range harms {
 				t.Run(fmt.Sprintf("%s, %s, seed %d", v.name, h.name, seed), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						s := newScene(t, seed, 3, false)
+						s := newScenario(t, seed, 3, false)
 						defer s.end()
 						for _, b := range s.c.present() { // their mappings would not show the damage
 							s.stop(b)
@@ -95,7 +95,7 @@ func TestRepair(t *testing.T) {
 						}
 						s.write(200)
 						s.c.must("a follower", func() bool { s.b = s.follower(); return s.b != nil })
-						for _, b := range []*box{s.b, s.c.leader().box} {
+						for _, b := range []*node{s.b, s.c.leader().node} {
 							name := s.harm(b, v.dir, v.suffix, v.newest, h.do)
 							s.readsAll(b)
 							if v.suffix == ".seg" && s.c.journal.count("a record is damaged; another member had it") == 0 {
@@ -129,7 +129,7 @@ func unmapped(t *testing.T, disk *memfs.Mem) *memfs.Mem {
 }
 
 // harm damages either the second-newest file or the written part of the newest file.
-func (s *scene) harm(b *box, dir, suffix string, newest bool, do func(vfs.File, int64) error) (name string) {
+func (s *scenario) harm(b *node, dir, suffix string, newest bool, do func(vfs.File, int64) error) (name string) {
 	s.t.Helper()
 	names, err := b.disk.List(dir)
 	must(s.t, err)
@@ -156,7 +156,7 @@ func writtenBytes(t *testing.T, disk vfs.FS, name string) int64 {
 }
 
 // readsAll reads all keys at one member.
-func (s *scene) readsAll(b *box) {
+func (s *scenario) readsAll(b *node) {
 	s.t.Helper()
 	l := b.life.Load()
 	s.c.must("every write at "+b.name, func() bool { return l.writes() >= int64(s.acked) })
@@ -182,7 +182,7 @@ func (s *scene) readsAll(b *box) {
 
 // repairs waits until the member has read all its files twice and found damage only in the first pass. The
 // damaged file may already have been replaced by then.
-func (s *scene) repairs(b *box, name string) {
+func (s *scenario) repairs(b *node, name string) {
 	s.t.Helper()
 	first := s.scrub(b)
 	if _, err := b.disk.Stat(name); len(first) == 0 && err == nil {
@@ -200,7 +200,7 @@ func (s *scene) repairs(b *box, name string) {
 	}
 }
 
-func (s *scene) scrub(b *box) []*keelsonv1.Damage {
+func (s *scenario) scrub(b *node) []*keelsonv1.Damage {
 	s.t.Helper()
 	ctx, scrub := operator.context(context.Background()), b.life.Load().Scrub
 	status := func() *keelsonv1.ScrubStatusResponse {
@@ -220,7 +220,7 @@ func (s *scene) scrub(b *box) []*keelsonv1.Damage {
 }
 
 // equal waits until all members have every write, and compares their hashes.
-func (s *scene) equal() {
+func (s *scenario) equal() {
 	s.t.Helper()
 	must(s.t, s.settles(whole))
 	hashes := map[uint32]bool{}

@@ -19,13 +19,13 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// TestRepairStepsRefused checks that a member that an operator removes during its repair stays removed,
+// TestRepairStepsRejected checks that a member that an operator removes during its repair stays removed,
 // and that only the learner that replaces a member is promoted.
-func TestRepairStepsRefused(t *testing.T) {
+func TestRepairStepsRejected(t *testing.T) {
 	skipIfShort(t)
 	for _, replaced := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newScene(t, plainSeed, 3, false)
+			s := newScenario(t, plainSeed, 3, false)
 			defer s.end()
 			s.write(1)
 			id := s.down()

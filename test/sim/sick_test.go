@@ -12,28 +12,28 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// playScene runs f in virtual time on a cluster of three that has some data.
-func playScene(t *testing.T, f func(s *scene)) {
+// runScenario runs f in virtual time on a cluster of three that has some data.
+func runScenario(t *testing.T, f func(s *scenario)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newScene(t, plainSeed, 3, false)
+		s := newScenario(t, plainSeed, 3, false)
 		defer s.end()
 		s.write(10)
 		f(s)
 	})
 }
 
-func (b *box) isWithdrawn() bool { return b.life.Load().Server.Health.Withdrawn() }
-func (b *box) isFit() bool       { return b.life.Load().Server.Health.Unfit() == "" }
+func (b *node) isWithdrawn() bool { return b.life.Load().Server.Health.Withdrawn() }
+func (b *node) isFit() bool       { return b.life.Load().Server.Health.Unfit() == "" }
 
 // One disk stays full whatever the member deletes, as if another program took all freed space.
 func TestOneDiskStaysFull(t *testing.T) {
 	skipIfShort(t)
 	for _, role := range []string{"leader", "follower"} {
 		t.Run(role, func(t *testing.T) {
-			playScene(t, func(s *scene) {
+			runScenario(t, func(s *scenario) {
 				sick := s.follower()
 				if role == "leader" {
-					sick = s.c.leader().box
+					sick = s.c.leader().node
 				}
 				sick.disk.SetQuota(1)
 				s.write(400)
@@ -49,12 +49,12 @@ func TestOneDiskStaysFull(t *testing.T) {
 // When all disks are full, the members keep their clients and the leader, and deletes work.
 func TestAllDisksFull(t *testing.T) {
 	skipIfShort(t)
-	playScene(t, func(s *scene) {
+	runScenario(t, func(s *scenario) {
 		for _, b := range s.c.present() {
 			b.disk.SetQuota(1)
 		}
 		leader := s.c.leader()
-		for i := 0; leader.box.isFit(); i++ {
+		for i := 0; leader.node.isFit(); i++ {
 			put := &pb.PutRequest{Key: fmt.Append(nil, "filler", i), Value: make([]byte, 100)}
 			_ = leader.carry(context.Background(), identity{}, put, &pb.PutResponse{}) // the last one is rejected
 		}
@@ -77,7 +77,7 @@ func TestAllDisksFull(t *testing.T) {
 
 func TestSmallVolumeCatchesUp(t *testing.T) {
 	skipIfShort(t)
-	playScene(t, func(s *scene) {
+	runScenario(t, func(s *scenario) {
 		small := s.follower()
 		s.stop(small)
 		s.write(300)
@@ -98,7 +98,7 @@ func TestLeaderCannotReadOldEntries(t *testing.T) {
 		"truncated": func(f vfs.File, size int64) error { return f.Truncate(size - 700) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			playScene(t, func(s *scene) {
+			runScenario(t, func(s *scenario) {
 				lagging := s.follower()
 				s.stop(lagging)
 				s.write(10)

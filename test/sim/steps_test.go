@@ -16,7 +16,7 @@ import (
 // receiving a snapshot. After a restart it must continue as the same member and catch up completely.
 func TestPowerCutsWhileJoining(t *testing.T) {
 	skipIfShort(t)
-	everyStep(t, 1, func(s *scene, step int) (reached bool) {
+	everyStep(t, 1, func(s *scenario, step int) (reached bool) {
 		b := s.c.expect()
 		b.joined()
 		reached = s.cutWhileStarting(b, step)
@@ -35,12 +35,12 @@ func TestPowerCutsWhileJoining(t *testing.T) {
 // member needs the snapshot because its next entries are no longer in any log.
 func TestPowerCutsWhileInstalling(t *testing.T) {
 	skipIfShort(t)
-	everyStep(t, 3, func(s *scene, step int) (reached bool) {
+	everyStep(t, 3, func(s *scenario, step int) (reached bool) {
 		b := s.c.some(s.c.rng, 1)[0]
 		b.powerCut(crashMode(s.c.rng))
 		s.put("before")
 		// A leader retains its log for a while after sending a snapshot, so another member must lead.
-		old := s.c.leader().box
+		old := s.c.leader().node
 		old.powerCut(memfs.CrashRandom)
 		s.revive(old)
 		s.overwrite()
@@ -62,9 +62,9 @@ func TestPowerCutsWhileInstalling(t *testing.T) {
 
 // everyStep calls the cut function once for each disk operation, each time in a new cluster, until the
 // function returns false.
-func everyStep(t *testing.T, members int, cut func(s *scene, step int) (reached bool)) {
+func everyStep(t *testing.T, members int, cut func(s *scenario, step int) (reached bool)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newScene(t, encryptedSeed, members, false)
+		s := newScenario(t, encryptedSeed, members, false)
 		defer s.end()
 		s.overwrite()
 		step := 1
@@ -77,7 +77,7 @@ func everyStep(t *testing.T, members int, cut func(s *scene, step int) (reached 
 
 // overwrite overwrites keys until the log has been truncated, and compacts the history so that the
 // snapshot does not grow.
-func (s *scene) overwrite() {
+func (s *scenario) overwrite() {
 	s.t.Helper()
 	var revision int64
 	for i := range 150 {
@@ -94,7 +94,7 @@ func (s *scene) overwrite() {
 
 // cutWhileStarting starts a member and cuts its power before the given disk operation. It returns false if the
 // member caught up before reaching that operation.
-func (s *scene) cutWhileStarting(b *box, step int) (reached bool) {
+func (s *scenario) cutWhileStarting(b *node, step int) (reached bool) {
 	s.t.Helper()
 	disk, end := b.disk, b.disk.Ops()+step
 	disk.StopAfter(end)

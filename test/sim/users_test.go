@@ -144,7 +144,7 @@ func (h *history) denied(ops []witness.Operation) {
 		if op.Serializable || len(op.Then) == 0 {
 			continue
 		}
-		refused, may := op.Code == codes.PermissionDenied.String(), true
+		rejected, may := op.Code == codes.PermissionDenied.String(), true
 		for _, p := range h.without {
 			if op.Outcome == witness.OK && op.Call >= p.from && op.Return <= p.to {
 				h.c.problem(
@@ -158,7 +158,7 @@ func (h *history) denied(ops []witness.Operation) {
 			}
 			may = may && (op.Return < p.begin || op.Call > p.end)
 		}
-		if refused && may {
+		if rejected && may {
 			h.c.problem("client %d, call at %d: %s: refused although it had all rights", op.Client, op.Call, op.Kind)
 		}
 	}

@@ -18,10 +18,10 @@ import (
 	"keelson/internal/testing/witness"
 )
 
-// watcher receives all changes from one box. After a restart or an error it opens a new watch at
+// watcher receives all changes from one node. After a restart or an error it opens a new watch at
 // its last revision.
 type watcher struct {
-	box     *box
+	node    *node
 	rng     *rand.Rand
 	reached atomic.Int64 // all revisions up to this one were received or compacted
 
@@ -29,7 +29,7 @@ type watcher struct {
 	sessions []witness.WatchSession
 }
 
-// watchers has one watcher for each box.
+// watchers has one watcher for each node.
 type watchers struct {
 	c       *cluster
 	ctx     context.Context
@@ -49,9 +49,9 @@ func newWatchers(c *cluster) *watchers {
 	return ws
 }
 
-// follow starts a watcher for a box.
-func (ws *watchers) follow(b *box) {
-	w := &watcher{box: b, rng: rand.New(rand.NewPCG(ws.c.seed, uint64(3000+b.place)))}
+// follow starts a watcher for a node.
+func (ws *watchers) follow(b *node) {
+	w := &watcher{node: b, rng: rand.New(rand.NewPCG(ws.c.seed, uint64(3000+b.place)))}
 	ws.mu.Lock()
 	ws.all = append(ws.all, w)
 	ws.mu.Unlock()
@@ -76,11 +76,11 @@ func (ws *watchers) farthest() (revision int64) {
 	return revision
 }
 
-// reachedAt returns the newest revision that the watcher of a box has received.
-func (ws *watchers) reachedAt(b *box) int64 {
+// reachedAt returns the newest revision that the watcher of a node has received.
+func (ws *watchers) reachedAt(b *node) int64 {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	i := slices.IndexFunc(ws.all, func(w *watcher) bool { return w.box == b })
+	i := slices.IndexFunc(ws.all, func(w *watcher) bool { return w.node == b })
 	return ws.all[i].reached.Load()
 }
 
@@ -88,11 +88,11 @@ func (ws *watchers) reachedAt(b *box) int64 {
 func (w *watcher) follow(ctx context.Context, l *life) {
 	all := base.KeyRange{Key: []byte{0}, End: []byte{0}}
 	if reason, ok := l.Server.WatchRejectionNow(operator, all); !ok || reason != "" {
-		w.box.c.problem("%s refuses a watch of root: %s", w.box.name, reason)
+		w.node.c.problem("%s refuses a watch of root: %s", w.node.name, reason)
 	}
 	s := newPumped(l.Hub())
 	defer s.Close()
-	session := witness.WatchSession{Member: w.box.place, Start: w.reached.Load() + 1, Prev: true}
+	session := witness.WatchSession{Member: w.node.place, Start: w.reached.Load() + 1, Prev: true}
 	s.Create(watch.CreateRequest{KeyRange: all, StartRev: session.Start, PrevKV: true, ProgressNotify: true})
 	err := w.take(ctx, l, s, &session)
 	if err != nil {
@@ -108,7 +108,7 @@ func (w *watcher) take(ctx context.Context, l *life, s *pumped, session *witness
 		turn, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 		r, err := s.Next(turn)
 		cancel()
-		if !w.box.pause.pass(ctx) || l.isGone() {
+		if !w.node.pause.pass(ctx) || l.isGone() {
 			return errGone
 		}
 		switch {
@@ -125,23 +125,23 @@ func (w *watcher) take(ctx context.Context, l *life, s *pumped, session *witness
 		case r.Created:
 			continue
 		}
-		a, err := w.answer(r)
+		a, err := w.response(r)
 		if err != nil {
 			return err
 		}
-		session.Answers = append(session.Answers, a)
+		session.Responses = append(session.Responses, a)
 		if w.rng.IntN(100) == 0 {
 			return errors.New("left")
 		}
 	}
 }
 
-func (w *watcher) answer(r watch.Response) (a witness.WatchAnswer, err error) {
-	a = witness.WatchAnswer{At: w.box.c.now(), Revision: r.HeaderRevision, Progress: len(r.Events) == 0}
+func (w *watcher) response(r watch.Response) (a witness.WatchResponse, err error) {
+	a = witness.WatchResponse{At: w.node.c.now(), Revision: r.HeaderRevision, Progress: len(r.Events) == 0}
 	for _, b := range r.Events {
 		var e mvccpb.Event
 		if err := proto.Unmarshal(b, &e); err != nil {
-			w.box.c.problem("an event of %s cannot be read: %v", w.box.name, err)
+			w.node.c.problem("an event of %s cannot be read: %v", w.node.name, err)
 			return a, err
 		}
 		a.Events = append(
@@ -154,7 +154,7 @@ func (w *watcher) answer(r watch.Response) (a witness.WatchAnswer, err error) {
 			},
 		)
 	}
-	if w.box.c.planted == watchesWithGaps && len(a.Events) > 0 && w.rng.IntN(50) == 0 {
+	if w.node.c.planted == watchesWithGaps && len(a.Events) > 0 && w.rng.IntN(50) == 0 {
 		a.Events = a.Events[1:]
 		a.Progress = len(a.Events) == 0
 	}
@@ -170,9 +170,9 @@ func (w *watcher) answer(r watch.Response) (a witness.WatchAnswer, err error) {
 // end waits until all watchers have received the given revision, and returns all watch sessions.
 func (ws *watchers) end(revision int64) (all []witness.WatchSession) {
 	for _, w := range ws.all {
-		if w.box.life.Load() != nil {
+		if w.node.life.Load() != nil {
 			ws.c.must(
-				fmt.Sprintf("the watcher of %s to reach revision %d", w.box.name, revision),
+				fmt.Sprintf("the watcher of %s to reach revision %d", w.node.name, revision),
 				func() bool { return w.reached.Load() >= revision },
 			)
 		}
@@ -190,7 +190,7 @@ func (ws *watchers) end(revision int64) (all []witness.WatchSession) {
 func final(sessions []witness.WatchSession, last int64) (all []witness.Event) {
 	told := map[int64][]witness.Event{}
 	for _, s := range sessions {
-		for _, a := range s.Answers {
+		for _, a := range s.Responses {
 			whole := map[int64][]witness.Event{}
 			for _, e := range a.Events {
 				whole[e.Pair.Mod] = append(whole[e.Pair.Mod], e)

@@ -98,7 +98,7 @@ func (c *crowd) call(conn *grpc.ClientConn, method string, request proto.Message
 	if err == nil {
 		err = c.send(conn, method, body, options...)
 	}
-	c.answered(err)
+	c.recordResult(err)
 }
 
 func (c *crowd) send(conn *grpc.ClientConn, method string, body []byte, options ...grpc.CallOption) error {
@@ -117,8 +117,8 @@ func (discard) Name() string                  { return "proto" }
 func (discard) Marshal(v any) ([]byte, error) { return v.([]byte), nil }
 func (discard) Unmarshal([]byte, any) error   { return nil }
 
-// answered counts a response by its status.
-func (c *crowd) answered(err error) {
+// recordResult counts a response by its status.
+func (c *crowd) recordResult(err error) {
 	code := status.Code(err).String()
 	if code == "Unknown" {
 		code += " " + strconv.Quote(status.Convert(err).Message()) // Lock and Election use this code for all errors

@@ -65,7 +65,7 @@ func fanOutLoads() []load {
 			lead(1)
 			conn := c.dial()
 			for range 2500 {
-				c.answered(c.unread(conn, "/v3electionpb.Election/Observe", election).RecvMsg(nil))
+				c.recordResult(c.unread(conn, "/v3electionpb.Election/Observe", election).RecvMsg(nil))
 			}
 			lead(1 << 20)
 			for range 2500 {
@@ -130,7 +130,7 @@ func fanOutLoads() []load {
 		{name: "txn: one operation repeated 390,000 times", memory: 512, short: true, run: func(c *crowd) {
 			op := append(bytes.Repeat([]byte{0x22, 2, 0x0a, 0}, 390_000), marshal(put("k", nil, 0))...)
 			request := protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), op)
-			c.repeat(4, func(conn *grpc.ClientConn) { c.answered(c.send(conn, kvTxn, request)) })
+			c.repeat(4, func(conn *grpc.ClientConn) { c.recordResult(c.send(conn, kvTxn, request)) })
 		}},
 	}
 }

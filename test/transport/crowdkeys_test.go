@@ -354,7 +354,7 @@ func upkeepLoads() []load {
 		}, run: func(c *crowd) {
 			r, err := c.kv.Range(c.ctx, &pb.RangeRequest{Key: []byte("k")})
 			if err != nil {
-				c.answered(err)
+				c.recordResult(err)
 				return
 			}
 			c.call(c.conn, kvCompact, &pb.CompactionRequest{Revision: r.Header.Revision, Physical: true})
@@ -432,7 +432,7 @@ func upkeepLoads() []load {
 				if err == nil {
 					_, err = cluster.MemberRemove(c.ctx, &pb.MemberRemoveRequest{ID: r.Member.ID})
 				}
-				c.answered(err)
+				c.recordResult(err)
 			}
 		}},
 	}

@@ -28,7 +28,7 @@ func (c *crowd) ended(err error) {
 	if err == io.EOF {
 		err = nil
 	}
-	c.answered(err)
+	c.recordResult(err)
 }
 
 // watch creates a watcher. If the reads argument is set, it reads the events; otherwise it reads nothing after
@@ -96,7 +96,7 @@ func watchLoads() []load {
 				for i := 0; i < 3000 && err == nil; i++ {
 					_, err = s.Recv()
 				}
-				c.answered(err)
+				c.recordResult(err)
 				c.linger()
 			},
 		},
@@ -198,7 +198,7 @@ func leaseLoads() []load {
 						_, err = s.Recv()
 					}
 				}
-				c.answered(err)
+				c.recordResult(err)
 			})
 		}},
 		{name: "lease with 300,000 keys: asked for, 8 clients", memory: 1024, fill: attached, run: func(c *crowd) {
@@ -396,7 +396,7 @@ func lockLoads() []load {
 				if err == nil {
 					_, err = pb.NewLeaseClient(c.conn).LeaseRevoke(c.ctx, &pb.LeaseRevokeRequest{ID: lease.ID}) // releases the lock
 				}
-				c.answered(err)
+				c.recordResult(err)
 			})
 		}},
 		{

@@ -148,7 +148,7 @@ func TestServerStream(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestRejections(t *testing.T) {
 	c := dial(t, serve(t))
 	for range 3 {
 		_, err := c.Call(put, encode(t, &pb.PutRequest{Key: []byte("refused")}))

@@ -29,8 +29,8 @@ func TestOSLockIsAnOpenFileDescriptionLock(t *testing.T) {
 	must(t, f.Close())
 }
 
-// TestOSPreallocateRefusedKeepsTheLength relies on the fact that no file system accepts a file of 2^62 bytes.
-func TestOSPreallocateRefusedKeepsTheLength(t *testing.T) {
+// TestOSPreallocateRejectedKeepsTheLength relies on the fact that no file system accepts a file of 2^62 bytes.
+func TestOSPreallocateRejectedKeepsTheLength(t *testing.T) {
 	f, err := openOS(t.TempDir()+"/a", unix.O_RDWR|unix.O_CREAT)
 	must(t, err)
 	mustWrite(t, f, []byte("abc"), 0)

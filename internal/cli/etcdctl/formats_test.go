@@ -107,15 +107,15 @@ func TestFormatMatrix(t *testing.T) {
 		usual, _ := run(row.line, "simple")
 		for _, format := range []string{"simple", "json", "fields", "table", "protobuf"} {
 			rc, stderr := run(row.line, format)
-			refused := rc == exitUnsupported && strings.Contains(stderr, "support")
+			rejected := rc == exitUnsupported && strings.Contains(stderr, "support")
 			shown := row.formats == "fixed" || row.formats == "any" || strings.Contains(row.formats, format[:1])
-			if refused == shown || shown && rc != usual {
+			if rejected == shown || shown && rc != usual {
 				t.Errorf("%s -w %s: rc %d (simple: %d), %s", row.line, format, rc, usual, stderr)
 			}
 		}
 		rc, stderr := run(row.line, "xml")
-		if refused := rc == exitUnsupported &&
-			stderr == "Error: unsupported output format\n"; refused == (row.formats == "any") {
+		if rejected := rc == exitUnsupported &&
+			stderr == "Error: unsupported output format\n"; rejected == (row.formats == "any") {
 			t.Errorf("%s -w xml: rc %d, %s", row.line, rc, stderr)
 		}
 	}

@@ -65,7 +65,7 @@ func snapshotBlob(body string) []byte {
 	return append([]byte(body), sum[:]...)
 }
 
-func TestCopyCheckedRefusesDamage(t *testing.T) {
+func TestCopyCheckedRejectsDamage(t *testing.T) {
 	good := snapshotBlob(strings.Repeat("x", 1024))
 	var out bytes.Buffer
 	if n, err := copyChecked(

@@ -105,7 +105,7 @@ func TestEtcdsDirectory(t *testing.T) {
 		"snapshot status " + dir + "/member/snap/db -w fields": "",
 	} {
 		rc, stdout, stderr := onDisk(vfs.OS{}, strings.Fields(line)...)
-		if refused := want != ""; (rc != 0) != refused || (stdout == "") != refused || !strings.Contains(stderr, want) {
+		if rejected := want != ""; (rc != 0) != rejected || (stdout == "") != rejected || !strings.Contains(stderr, want) {
 			t.Errorf("%s: rc %d, %s%s", line, rc, stdout, stderr)
 		}
 	}

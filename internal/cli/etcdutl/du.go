@@ -94,7 +94,7 @@ func (h history) usage(r *keelsonv1.UsageRequest, to *keelsonv1.UsageResponse) e
 		tally.Add([]byte(key), *keys[key])
 	}
 	to.Revision, to.CompactRevision = h.revision, max(h.compacted, 0)
-	tally.Answer(to)
+	tally.Fill(to)
 	return nil
 }
 

@@ -66,7 +66,7 @@ func TestDuLikeServer(t *testing.T) {
 	must(t, v.Sizes(t.Context(), base.PrefixRange(nil), func(key []byte, k mvcc.KeySizes) {
 		tally.Add(key, usage.Sizes{Live: k.Live, History: k.History, Versions: k.Records})
 	}))
-	tally.Answer(&want)
+	tally.Fill(&want)
 	must(t, history{walk: func(yield func(revlog.Record) error) error {
 		return v.Records(func(r revlog.Record) bool { return yield(r) == nil })
 	}}.usage(ask, &got))

@@ -146,11 +146,11 @@ type outlook struct {
 }
 
 type otherMember struct {
-	ID      string   `json:"id"`
-	Name    string   `json:"name"`
-	URLs    []string `json:"peer_urls"`
-	Learner bool     `json:"learner,omitempty"`
-	Answers bool     `json:"answers"`
+	ID        string   `json:"id"`
+	Name      string   `json:"name"`
+	URLs      []string `json:"peer_urls"`
+	Learner   bool     `json:"learner,omitempty"`
+	Reachable bool     `json:"answers"`
 }
 
 func (r *recovering) look(ctx context.Context, dir string) error {
@@ -186,7 +186,7 @@ func (o *outlook) running() (names []string) {
 		}
 		voters++
 		own := m.ID.String() == o.Report.Member && o.Report.Data == lostquorum.Whole && o.Report.Log
-		if own || slices.ContainsFunc(o.Others, func(a otherMember) bool { return a.Answers && a.ID == m.ID.String() }) {
+		if own || slices.ContainsFunc(o.Others, func(a otherMember) bool { return a.Reachable && a.ID == m.ID.String() }) {
 			names = append(names, nameOf(m))
 		}
 	}
@@ -212,7 +212,7 @@ func (o outlook) fields() []field {
 	all := []field{{"Member", r.Member}, {"Name", r.Name}, {"Cluster", r.Cluster}, {"Term", r.Term}, {"Index", r.Index},
 		{"Revision", r.Revision}, {"Data", r.Data}, {"MissingVoters", o.Missing}}
 	for _, m := range o.Others {
-		all = append(all, field{"Other", m.Name}, field{"Answers", m.Answers})
+		all = append(all, field{"Other", m.Name}, field{"Answers", m.Reachable})
 	}
 	return all
 }
@@ -256,7 +256,7 @@ func (o outlook) lines() string {
 		if i > 0 {
 			title = ""
 		}
-		if !m.Answers {
+		if !m.Reachable {
 			state = "no answer"
 			if !m.Learner {
 				silent = append(silent, m.Name)

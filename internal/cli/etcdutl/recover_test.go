@@ -199,8 +199,8 @@ func TestRecoverFromBackup(t *testing.T) {
 	}
 }
 
-// TestRecoverRefuses checks that a plan applies only to the directories and the state that it was made from.
-func TestRecoverRefuses(t *testing.T) {
+// TestRecoverRejects checks that a plan applies only to the directories and the state that it was made from.
+func TestRecoverRejects(t *testing.T) {
 	dir, work := lostMember(t), filepath.ToSlash(t.TempDir())
 	_, report, _ := recoverWith("", "report", dir)
 	for name, c := range map[string]struct{ from, to, want string }{

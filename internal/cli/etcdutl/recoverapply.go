@@ -237,7 +237,7 @@ func (a *application) checkOthers(ctx context.Context) error {
 		up = 1
 	}
 	for _, o := range others {
-		if !o.Answers {
+		if !o.Reachable {
 			continue
 		}
 		if !o.Learner {

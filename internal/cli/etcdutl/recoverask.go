@@ -55,7 +55,7 @@ func (r *recovering) ask(
 		asking.Go(func() {
 			for _, url := range others[i].URLs {
 				_, its, err := client.Members(ctx, url)
-				others[i].Answers = others[i].Answers || err == nil && its == expected || isCertificateRejection(err)
+				others[i].Reachable = others[i].Reachable || err == nil && its == expected || isCertificateRejection(err)
 			}
 		})
 	}

@@ -37,8 +37,8 @@ func snapshotFile(t testing.TB, s adopttest.Etcd) string {
 	return name
 }
 
-// TestAnswers tests all formats. The numbers match etcd's etcdutl for the same file.
-func TestAnswers(t *testing.T) {
+// TestResponses tests all formats. The numbers match etcd's etcdutl for the same file.
+func TestResponses(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})
 	for line, want := range map[string]string{
 		"snapshot status":         "c192a0f6, 21, 20, 16 kB, 3.7.0\n",

@@ -354,7 +354,7 @@ func TestPolicy(t *testing.T) {
 	wantErr(t, "client offered only unsupported versions", srvErr, cliErr)
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRejects(t *testing.T) {
 	b := newBench(t)
 	good := b.issue("server")
 	b.issue("other")

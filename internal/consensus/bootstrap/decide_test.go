@@ -54,8 +54,8 @@ func TestAllDecideAlike(t *testing.T) {
 	}
 }
 
-// TestRefused compares the error texts with etcd 3.7.1's.
-func TestRefused(t *testing.T) {
+// TestRejected compares the error texts with etcd 3.7.1's.
+func TestRejected(t *testing.T) {
 	lookup := hosts(map[string]string{"one": "10.0.0.1", "uno": "10.0.0.9 10.0.0.1", "two": "10.0.0.2", "none": ""})
 	for _, row := range []struct{ args, want string }{
 		{"--name=n", ""},

@@ -176,7 +176,7 @@ func ownKey(t *testing.T, url string) string {
 	return root + "/members/" + p.MemberID.String()
 }
 
-func TestDiscoveryRefused(t *testing.T) {
+func TestDiscoveryRejected(t *testing.T) {
 	const me = "http://10.0.0.9:1"
 	for _, row := range []struct {
 		name     string

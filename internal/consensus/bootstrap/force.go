@@ -219,13 +219,13 @@ func removeOthers(id base.MemberID, own memberRole, others []membership.Member) 
 }
 
 // QuorumError means that the old cluster still has a majority.
-type QuorumError struct{ Answered []base.MemberID }
+type QuorumError struct{ Responded []base.MemberID }
 
 func (e *QuorumError) Error() string {
 	return fmt.Sprintf(
 		"members %v of this member's cluster are running and form a majority: start without --force-new-cluster; "+
 			"to abandon the cluster anyway, stop those members first",
-		e.Answered,
+		e.Responded,
 	)
 }
 
@@ -257,11 +257,11 @@ func CheckLost(ctx context.Context, f ForcedLog, cluster base.ClusterID, d Deps)
 	var e QuorumError
 	for i, m := range f.Others {
 		if responded[i] {
-			e.Answered = append(e.Answered, m.ID)
+			e.Responded = append(e.Responded, m.ID)
 			up++
 		}
 	}
-	if len(e.Answered) > 0 && up > voters/2 {
+	if len(e.Responded) > 0 && up > voters/2 {
 		return &e
 	}
 	return nil

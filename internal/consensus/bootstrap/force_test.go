@@ -152,12 +152,12 @@ func TestCheckLost(t *testing.T) {
 		return m
 	}
 	for _, c := range []struct {
-		name    string
-		others  []membership.Member
-		votes   bool
-		up      map[string][]membership.Member
-		cluster base.ClusterID
-		refused bool
+		name     string
+		others   []membership.Member
+		votes    bool
+		up       map[string][]membership.Member
+		cluster  base.ClusterID
+		rejected bool
 	}{
 		{"alone", nil, true, up(), 7, false},
 		{"one of three", []membership.Member{named(2), named(3)}, true, up(), 7, false},
@@ -178,8 +178,8 @@ func TestCheckLost(t *testing.T) {
 				Deps{Peers: peers, Clock: clock.Real{}},
 			)
 			var quorum *QuorumError
-			if errors.As(err, &quorum) != c.refused || err != nil && !c.refused {
-				t.Errorf("CheckLost = %v; want a QuorumError: %t", err, c.refused)
+			if errors.As(err, &quorum) != c.rejected || err != nil && !c.rejected {
+				t.Errorf("CheckLost = %v; want a QuorumError: %t", err, c.rejected)
 			}
 		})
 	}

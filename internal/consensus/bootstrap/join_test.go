@@ -53,7 +53,7 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-func TestJoinRefused(t *testing.T) {
+func TestJoinRejected(t *testing.T) {
 	const shown = "error validating peerURLs {ClusterID:31c6e9f19e0fb0d9 Members:[&{ID:1 RaftAttributes:{PeerURLs:[http://10.0.0.1:1] IsLearner:false} Attributes:{Name:a ClientURLs:[http://c:1]}} " +
 		"&{ID:5 RaftAttributes:{PeerURLs:[http://10.0.0.2:1] IsLearner:false} Attributes:{Name:b ClientURLs:[]}} " +
 		"&{ID:fffffffffffffffd RaftAttributes:{PeerURLs:[http://10.0.0.3:1] IsLearner:true} Attributes:{Name: ClientURLs:[]}}] RemovedMemberIDs:[]}: "

@@ -173,9 +173,9 @@ func isPeerError(err error) bool {
 	return errors.As(err, &e)
 }
 
-// TestNoAnswer checks that whatever else may listen on a peer's port causes a plain error, and is never
+// TestNoResponse checks that whatever else may listen on a peer's port causes a plain error, and is never
 // mistaken for a member's rejection.
-func TestNoAnswer(t *testing.T) {
+func TestNoResponse(t *testing.T) {
 	reply := func(status int, body string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set(headerClusterID, "cdf818194e3a8c32")
@@ -258,8 +258,8 @@ func TestDeadPeers(t *testing.T) {
 	}
 }
 
-// TestUnusableAnswers covers responses that are well-formed but make no sense.
-func TestUnusableAnswers(t *testing.T) {
+// TestUnusableResponses covers responses that are well-formed but make no sense.
+func TestUnusableResponses(t *testing.T) {
 	lease, err := wrapLease(9)
 	if err != nil {
 		t.Fatal(err)

@@ -281,8 +281,8 @@ func (m failingMember) LeaseTimeToLiveHere(context.Context, base.LeaseID, bool) 
 }
 func (m failingMember) DowngradeEnabled(context.Context) (bool, error) { return false, m.err }
 
-// TestRefusals checks the status and text with which each of a member's errors is sent.
-func TestRefusals(t *testing.T) {
+// TestRejections checks the status and text with which each of a member's errors is sent.
+func TestRejections(t *testing.T) {
 	plain := errors.New("disk on fire")
 	for _, row := range []struct {
 		err    error

@@ -42,8 +42,8 @@ func ask(t testing.TB, n *node, method, path string, body io.Reader, change func
 func set(key, value string) func(http.Header) { return func(h http.Header) { h.Set(key, value) } }
 func without(key string) func(http.Header)    { return func(h http.Header) { h.Del(key) } }
 
-// TestStreamRefusals checks that stream requests are validated in etcd's order and with etcd's texts.
-func TestStreamRefusals(t *testing.T) {
+// TestStreamRejections checks that stream requests are validated in etcd's order and with etcd's texts.
+func TestStreamRejections(t *testing.T) {
 	n := newNode(t, 2, func(c *Config) { c.FirstRevision = 21 })
 	n.AddPeer(1, []string{"http://127.0.0.1:1"})
 	n.raft.removed[0xdead] = true

@@ -93,14 +93,14 @@ func TestSnapshotAborted(t *testing.T) {
 	}
 }
 
-// TestSnapshotRefused checks that the sender sees a rejection that arrives while it is still writing the body.
-func TestSnapshotRefused(t *testing.T) {
-	refuser := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+// TestSnapshotRejected checks that the sender sees a rejection that arrives while it is still writing the body.
+func TestSnapshotRejected(t *testing.T) {
+	rejecter := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "failed to save KV snapshot (full)", http.StatusInternalServerError)
 	}))
-	defer refuser.Close()
+	defer rejecter.Close()
 	a := newNode(t, 1, nil)
-	a.AddPeer(2, []string{refuser.URL})
+	a.AddPeer(2, []string{rejecter.URL})
 	block := strings.Repeat("x", 1<<20)
 	err := a.SendSnapshot(t.Context(), snapshotMessage(1, 2, 9), FormatDB, func(w io.Writer) error {
 		for {
@@ -124,8 +124,8 @@ func envelope(t testing.TB, m *pb.Message) string {
 	return string(b)
 }
 
-// TestSnapshotAnswers covers the error responses to POST /raft/snapshot.
-func TestSnapshotAnswers(t *testing.T) {
+// TestSnapshotResponses covers the error responses to POST /raft/snapshot.
+func TestSnapshotResponses(t *testing.T) {
 	n := newNode(t, 2, nil)
 	n.raft.removed[0xdead] = true
 	bare := snapshotMessage(1, 2, 9)

@@ -23,8 +23,8 @@ var (
 	ErrConfPending = errors.New("another configuration change is under way")
 	// ErrLastVoter means that the change would remove the last voter.
 	ErrLastVoter = errors.New("the last voting member cannot be removed")
-	// ErrNoRoom means that the state machine lacks the space to apply the entry. The entry is not in the log.
-	ErrNoRoom = errors.New("the state machine is out of space")
+	// ErrNoSpace means that the state machine lacks the space to apply the entry. The entry is not in the log.
+	ErrNoSpace = errors.New("the state machine is out of space")
 	// ErrStopped means that the replica stopped before it could handle the request.
 	ErrStopped = errors.New("replica stopped")
 )
@@ -42,9 +42,9 @@ type Log interface {
 	// SaveSnapshot durably records that the state at the given index is stored outside the log. If the log
 	// does not contain that entry, the record invalidates all existing entries, and the next entry is index+1.
 	SaveSnapshot(index base.Index, term base.Term, conf *pb.ConfState) error
-	// Room returns how many bytes of entries are certain to fit. The second result reports whether the next
-	// segment has been preallocated too. Room must not block.
-	Room() (bytes int64, ahead bool)
+	// FreeSpace returns how many bytes of entries are certain to fit. The second result reports whether the next
+	// segment has been preallocated too. FreeSpace must not block.
+	FreeSpace() (bytes int64, ahead bool)
 	// AwaitSpace waits while the next segment is being created, and reports whether it exists.
 	AwaitSpace() bool
 }

@@ -43,7 +43,7 @@ type memMachine struct {
 	block   chan struct{} // if not nil, Apply waits until it is closed
 	reject  bool          // treat configuration changes as invalid
 	err     error         // returned by Apply
-	space   int64         // Room returns this value minus one; 0 means plenty of space
+	space   int64         // FreeSpace returns this value minus one; 0 means plenty of space
 
 	checkpoint memState                  // the state after a restart
 	incoming   map[base.Index][]memState // received, neither installed nor ignored
@@ -147,8 +147,8 @@ func newMachine(t *testing.T) *memMachine {
 	return m
 }
 
-// Room implements SpaceReporter. Without a limit it reports plenty of space.
-func (m *memMachine) Room() (bytes int64, plenty bool) {
+// FreeSpace implements SpaceReporter. Without a limit it reports plenty of space.
+func (m *memMachine) FreeSpace() (bytes int64, plenty bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.space - 1, m.space == 0
@@ -359,10 +359,10 @@ func alone(t *testing.T) *node {
 // propose queues data. It returns a channel that receives the error if the proposal is rejected.
 func propose(t *testing.T, r *Replica, data string) (*Proposal, chan error) {
 	t.Helper()
-	refused := make(chan error, 1)
-	p := &Proposal{Data: []byte(data), Refused: func(err error) { refused <- err }}
+	rejected := make(chan error, 1)
+	p := &Proposal{Data: []byte(data), Rejected: func(err error) { rejected <- err }}
 	must(t, r.Propose(p))
-	return p, refused
+	return p, rejected
 }
 
 func await[T any](t *testing.T, c <-chan T, what string) (v T) {

@@ -130,8 +130,8 @@ func (l *memLog) release(first base.Index) {
 	l.before, l.term = first-1, t
 }
 
-// Room implements Log. It reports plenty of space unless a limit is set.
-func (l *memLog) Room() (bytes int64, ahead bool) {
+// FreeSpace implements Log. It reports plenty of space unless a limit is set.
+func (l *memLog) FreeSpace() (bytes int64, ahead bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.full {
@@ -141,7 +141,7 @@ func (l *memLog) Room() (bytes int64, ahead bool) {
 }
 
 func (l *memLog) AwaitSpace() bool {
-	_, ahead := l.Room()
+	_, ahead := l.FreeSpace()
 	return ahead
 }
 

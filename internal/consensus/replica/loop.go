@@ -184,7 +184,7 @@ func (r *Replica) propose(fresh []*Proposal) {
 			continue
 		}
 		if verdict == tooLarge {
-			p.reject(ErrNoRoom)
+			p.reject(ErrNoSpace)
 			continue
 		}
 		e, err := r.entry(p)

@@ -119,14 +119,14 @@ func TestLogWithoutItsEnd(t *testing.T) {
 	}
 }
 
-// TestLostLogRefuses checks that the proposals of the pass that detects the loss are rejected.
-func TestLostLogRefuses(t *testing.T) {
+// TestLostLogRejects checks that the proposals of the pass that detects the loss are rejected.
+func TestLostLogRejects(t *testing.T) {
 	n := newNode(t, 1, nil, func(c *Config) { c.Bootstrap = []Peer{{ID: 1}, {ID: 2}} })
 	n.Start()
 	started, goOn := make(chan struct{}), make(chan struct{})
 	n.Do(func(*raft.RawNode) { close(started); <-goOn })
 	await(t, started, "the raft lock")
-	_, refused := propose(t, n.Replica, "mine") // for the next pass, like the message
+	_, rejected := propose(t, n.Replica, "mine") // for the next pass, like the message
 	n.Receive(
 		&pb.Message{
 			Type:   pb.MsgHeartbeat.Enum(),
@@ -137,7 +137,7 @@ func TestLostLogRefuses(t *testing.T) {
 		},
 	)
 	close(goOn)
-	if err := await(t, refused, "the refusal"); !errors.Is(err, ErrStopped) {
+	if err := await(t, rejected, "the refusal"); !errors.Is(err, ErrStopped) {
 		t.Error(err)
 	}
 	var lost *LostLogError

@@ -55,7 +55,7 @@ func (c *cluster) change(typ pb.ConfChangeType, id base.MemberID, nodes ...*node
 			if err != nil && !errors.Is(err, ErrConfPending) {
 				c.t.Fatal(err)
 			}
-			p := &Proposal{Conf: cc, Refused: func(err error) { again <- err }}
+			p := &Proposal{Conf: cc, Rejected: func(err error) { again <- err }}
 			if err := c.leader().Propose(p); err != nil {
 				c.t.Fatal(err)
 			}
@@ -154,7 +154,7 @@ func TestOneChangeAtATime(t *testing.T) {
 	c.setFilter(func(m *pb.Message) bool { return m.GetType() != pb.MsgAppResp }) // no change is committed
 	for id := uint64(4); id <= 5; id++ {
 		cc := &pb.ConfChange{Type: pb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(id)}
-		must(t, l.Propose(&Proposal{Conf: cc, Refused: func(err error) { outcome <- err }}))
+		must(t, l.Propose(&Proposal{Conf: cc, Rejected: func(err error) { outcome <- err }}))
 	}
 	if err := await(t, outcome, "the refusal"); !errors.Is(err, ErrConfPending) {
 		t.Fatal(err)
@@ -168,10 +168,10 @@ func TestOneChangeAtATime(t *testing.T) {
 
 func TestLastVoterStays(t *testing.T) {
 	n := alone(t)
-	refused := make(chan error, 1)
+	rejected := make(chan error, 1)
 	remove := &pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(1)}
-	must(t, n.Propose(&Proposal{Conf: remove, Refused: func(err error) { refused <- err }}))
-	if err := await(t, refused, "the refusal"); !errors.Is(err, ErrLastVoter) {
+	must(t, n.Propose(&Proposal{Conf: remove, Rejected: func(err error) { rejected <- err }}))
+	if err := await(t, rejected, "the refusal"); !errors.Is(err, ErrLastVoter) {
 		t.Fatal(err)
 	}
 	data, err := proto.Marshal(remove)
@@ -365,25 +365,25 @@ func TestChangeIsNotOvertaken(t *testing.T) {
 func TestProposalOfATerm(t *testing.T) {
 	c := newCluster(t, nil)
 	l := c.leader()
-	refused := make(chan error, 1)
+	rejected := make(chan error, 1)
 	offer := func(n *node, term base.Term, data string) {
-		must(t, n.Propose(&Proposal{Data: []byte(data), Term: term, Refused: func(err error) { refused <- err }}))
+		must(t, n.Propose(&Proposal{Data: []byte(data), Term: term, Rejected: func(err error) { rejected <- err }}))
 	}
 	term := l.State().Term
 	offer(l, term, "right")
 	l.machine.untilApplied("right")
 	offer(l, term-1, "old")
-	if err := await(t, refused, "the refusal"); !errors.Is(err, ErrDropped) {
+	if err := await(t, rejected, "the refusal"); !errors.Is(err, ErrDropped) {
 		t.Fatal(err)
 	}
 	offer(c.others(l)[0], term, "at a follower")
-	if err := await(t, refused, "the refusal"); !errors.Is(err, ErrDropped) {
+	if err := await(t, rejected, "the refusal"); !errors.Is(err, ErrDropped) {
 		t.Fatal(err)
 	}
 	alone := newNode(t, 7, nil, nil)
 	alone.Start()
 	offer(alone, 1, "without a leader")
-	if err := await(t, refused, "the refusal"); !errors.Is(err, ErrDropped) {
+	if err := await(t, rejected, "the refusal"); !errors.Is(err, ErrDropped) {
 		t.Fatal(err)
 	}
 }

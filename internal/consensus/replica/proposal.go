@@ -16,9 +16,9 @@ type Proposal struct {
 	// of that term, the proposal is rejected with ErrDropped. Such a proposal is never forwarded and never
 	// waits for a leader.
 	Term base.Term
-	// Refused is called at most once, when it is certain that the proposal will not be in the log.
+	// Rejected is called at most once, when it is certain that the proposal will not be in the log.
 	// The raft lock is held. It must not block.
-	Refused func(error)
+	Rejected func(error)
 
 	state atomic.Int32
 	entry pb.Entry // the entry that holds Data
@@ -52,7 +52,7 @@ func (p *Proposal) take() bool {
 }
 
 func (p *Proposal) reject(err error) {
-	if p.Refused != nil {
-		p.Refused(err)
+	if p.Rejected != nil {
+		p.Rejected(err)
 	}
 }

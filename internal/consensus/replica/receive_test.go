@@ -14,8 +14,8 @@ func message(typ pb.MessageType, from, term uint64) *pb.Message {
 	return &pb.Message{Type: typ.Enum(), From: proto.Uint64(from), To: proto.Uint64(1), Term: proto.Uint64(term)}
 }
 
-// TestReceiveRefuses checks that messages that no member sends, or that would make raft panic, are rejected.
-func TestReceiveRefuses(t *testing.T) {
+// TestReceiveRejects checks that messages that no member sends, or that would make raft panic, are rejected.
+func TestReceiveRejects(t *testing.T) {
 	n := newCluster(t, nil).nodes[0]
 	entry := func(index, term uint64) *pb.Entry {
 		return &pb.Entry{Index: proto.Uint64(index), Term: proto.Uint64(term)}

@@ -111,7 +111,7 @@ func TestGroupCommit(t *testing.T) {
 	})
 }
 
-func TestStopRefuses(t *testing.T) {
+func TestStopRejects(t *testing.T) {
 	n := newNode(t, 1, nil, func(c *Config) { c.Bootstrap = []Peer{{ID: 1}, {ID: 2}} }) // it cannot become the leader
 	n.Start()
 	_, held := propose(t, n.Replica, "held")
@@ -140,7 +140,7 @@ func TestHeldAndWithdrawn(t *testing.T) {
 	n.Start()
 	n.settle(t)
 	big := strings.Repeat("x", 90)
-	p, refused := propose(t, n.Replica, big)
+	p, rejected := propose(t, n.Replica, big)
 	if err := n.Propose(&Proposal{Data: make([]byte, 20)}); !errors.Is(err, ErrBusy) {
 		t.Fatalf("beyond the bound: %v", err)
 	}
@@ -157,7 +157,7 @@ func TestHeldAndWithdrawn(t *testing.T) {
 	}
 	n.Stop()
 	select {
-	case err := <-refused:
+	case err := <-rejected:
 		t.Fatalf("a withdrawn proposal was refused as well: %v", err)
 	default:
 	}

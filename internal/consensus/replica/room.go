@@ -33,9 +33,9 @@ type logSpace struct {
 
 // SpaceReporter is an optional interface for a Machine that knows how much more it can store.
 type SpaceReporter interface {
-	// Room returns how many bytes can certainly be stored. The second result is true if there is so much space
-	// that calling Weight is unnecessary. Room is called with the raft lock held and must not block.
-	Room() (bytes int64, plenty bool)
+	// FreeSpace returns how many bytes can certainly be stored. The second result is true if there is so much space
+	// that calling Weight is unnecessary. FreeSpace is called with the raft lock held and must not block.
+	FreeSpace() (bytes int64, plenty bool)
 	// Weight estimates the most bytes that applying an entry with this data can store. Called
 	// with the raft lock held.
 	Weight(data []byte) int64
@@ -52,7 +52,7 @@ type machineSpace struct {
 // that bytes are counted twice rather than not at all.
 func (r *Replica) measureSpace() {
 	queued := r.unstored.Load()
-	bytes, ahead := r.cfg.Log.Room()
+	bytes, ahead := r.cfg.Log.FreeSpace()
 	r.logSpace = logSpace{bytes: bytes - queued, spare: ahead && queued == 0}
 	if r.spaceReporter == nil {
 		r.space.plenty = true
@@ -63,7 +63,7 @@ func (r *Replica) measureSpace() {
 	if applied >= r.lastQueued {
 		r.queuedBytes = done // entries that were replaced are never applied
 	}
-	space, plenty := r.spaceReporter.Room()
+	space, plenty := r.spaceReporter.FreeSpace()
 	coming := max(r.queuedBytes-done, 0)
 	r.space = machineSpace{bytes: space - coming, plenty: plenty, idle: coming == 0}
 }

@@ -108,8 +108,8 @@ func TestFullMachine(t *testing.T) {
 	propose(t, n.Replica, "warm")
 	n.machine.untilApplied("warm")
 	n.machine.leave(10)
-	_, refused := propose(t, n.Replica, "more than ten bytes")
-	if err := await(t, refused, "a refusal"); !errors.Is(err, ErrNoRoom) {
+	_, rejected := propose(t, n.Replica, "more than ten bytes")
+	if err := await(t, rejected, "a refusal"); !errors.Is(err, ErrNoSpace) {
 		t.Fatalf("refused with %v", err)
 	}
 	propose(t, n.Replica, "small")
@@ -156,8 +156,8 @@ func TestFullMachineInCluster(t *testing.T) {
 	c.agree()
 }
 
-// TestReplayTakesRoom checks that space is reserved in the machine for entries that are unapplied at startup.
-func TestReplayTakesRoom(t *testing.T) {
+// TestReplayUsesSpace checks that space is reserved in the machine for entries that are unapplied at startup.
+func TestReplayUsesSpace(t *testing.T) {
 	n := alone(t)
 	propose(t, n.Replica, "stored")
 	n.machine.untilApplied("stored")

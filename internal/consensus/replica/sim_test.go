@@ -90,7 +90,7 @@ func (s *sim) start(n *simNode, from memState) {
 	n.log.set(func(l *memLog) { l.err, l.snapErr = nil, nil })
 	n.machine = newMachine(s.t)
 	n.machine.applied, n.machine.conf, n.machine.checkpoint = append([]*pb.Entry(nil), from.ents...), from.conf, from
-	n.machine.observe, n.machine.observeRead = s.applied, s.readAnswered
+	n.machine.observe, n.machine.observeRead = s.applied, s.readCompleted
 	n.machine.observeState = func(st State) {
 		if st.IsLeader {
 			s.led(st.Term, n.id)
@@ -165,7 +165,7 @@ func (s *sim) led(term base.Term, id base.MemberID) {
 	s.leaders[term] = id
 }
 
-func (s *sim) readAnswered(id uint64, index base.Index) {
+func (s *sim) readCompleted(id uint64, index base.Index) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.reads++

@@ -61,12 +61,12 @@ func TestVoteInKnownTerm(t *testing.T) {
 	n.Start()
 	for _, c := range []struct {
 		from, index uint64
-		refused     bool
+		rejected    bool
 	}{{3, 0, true}, {2, 100, false}, {3, 100, true}} {
 		n.Receive(&pb.Message{Type: pb.MsgVote.Enum(), From: proto.Uint64(c.from), To: proto.Uint64(1), Term: proto.Uint64(5),
 			Index: proto.Uint64(c.index), LogTerm: proto.Uint64(min(c.index, 4))})
 		m := await(t, granted, fmt.Sprint("the response to ", c.from))
-		if m.GetTo() != c.from || m.GetReject() != c.refused {
+		if m.GetTo() != c.from || m.GetReject() != c.rejected {
 			t.Fatalf("case %+v: got response %v", c, m)
 		}
 	}

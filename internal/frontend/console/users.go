@@ -14,7 +14,7 @@ import (
 // to the raft log.
 const maxUsers = 500
 
-type usersAnswer struct {
+type usersResponse struct {
 	Enabled bool `json:"enabled"`
 	// OnlyOwn reports that the user may not see other users.
 	OnlyOwn   bool   `json:"only_own"`
@@ -62,7 +62,7 @@ func describe(p *authpb.Permission) permission {
 // users returns the users and roles. A user without the root role sees only their own account and roles.
 func users(ctx context.Context, x *call, _ none) (any, error) {
 	auth := pb.NewAuthClient(x.Cluster)
-	a := &usersAnswer{Enabled: true}
+	a := &usersResponse{Enabled: true}
 	userNames, roleNames, err := a.list(ctx, auth)
 	a.OnlyOwn = isDenied(err) && x.User != ""
 	if a.OnlyOwn {
@@ -101,7 +101,7 @@ func users(ctx context.Context, x *call, _ none) (any, error) {
 }
 
 // list returns the names of all users and roles, and sets a.Enabled.
-func (a *usersAnswer) list(ctx context.Context, auth pb.AuthClient) (users, roles []string, err error) {
+func (a *usersResponse) list(ctx context.Context, auth pb.AuthClient) (users, roles []string, err error) {
 	u, err := auth.UserList(ctx, &pb.AuthUserListRequest{})
 	if err != nil {
 		return nil, nil, err

@@ -30,8 +30,8 @@ func BenchmarkServer(b *testing.B) {
 	}
 }
 
-// BenchmarkLargeAnswers is BenchmarkServer with large responses in buffers.
-func BenchmarkLargeAnswers(b *testing.B) {
+// BenchmarkLargeResponses is BenchmarkServer with large responses in buffers.
+func BenchmarkLargeResponses(b *testing.B) {
 	for _, size := range []int{16 << 10, 256 << 10, 4 << 20} {
 		b.Run(fmt.Sprintf("%dKiB", size>>10), func(b *testing.B) {
 			resp := make([]byte, size)

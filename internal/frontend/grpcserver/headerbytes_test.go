@@ -29,11 +29,11 @@ func TestHeaderBytesOfOpenStreams(t *testing.T) {
 	for i := range 30 {
 		open(i)
 	}
-	refused := client.until("headers")
-	wantIn(t, refused, "grpc-status=8 grpc-message=too many open streams with headers of their own")
+	rejected := client.until("headers")
+	wantIn(t, rejected, "grpc-status=8 grpc-message=too many open streams with headers of their own")
 	var id uint32
 	if _, err := fmt.Sscanf(
-		refused[strings.LastIndexByte(refused, '\n')+1:],
+		rejected[strings.LastIndexByte(rejected, '\n')+1:],
 		"headers %d",
 		&id,
 	); err != nil ||

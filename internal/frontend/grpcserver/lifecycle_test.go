@@ -168,9 +168,9 @@ func TestTooManyPings(t *testing.T) {
 	wantIn(t, client.until("goaway"), "goaway 0 ENHANCE_YOUR_CALM too_many_pings")
 }
 
-// TestPingsAmidAnswers checks that pings between responses do not count as strikes. Clients measure their
+// TestPingsAmidResponses checks that pings between responses do not count as strikes. Clients measure their
 // bandwidth with them.
-func TestPingsAmidAnswers(t *testing.T) {
+func TestPingsAmidResponses(t *testing.T) {
 	client := raw(t, listen(t, serverOf(t, Config{})))
 	for range 20 {
 		id := client.call("/test.Inline/Unary", "")

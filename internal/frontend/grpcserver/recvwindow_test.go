@@ -35,9 +35,9 @@ func TestConnectionWindowIsExact(t *testing.T) {
 	}
 }
 
-// TestGivenUpMessagesLeaveRoom checks that resetting the stream of a long message admits a deferred
+// TestAbandonedMessagesFreeCapacity checks that resetting the stream of a long message admits a deferred
 // long message.
-func TestGivenUpMessagesLeaveRoom(t *testing.T) {
+func TestAbandonedMessagesFreeCapacity(t *testing.T) {
 	const size = 100_000
 	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{MaxPartialBytes: longShare * size * 3 / 2}})))
 	message := framed(strings.Repeat("x", size))

@@ -35,8 +35,8 @@ type StorageHealth interface {
 
 // HealthObserver receives the results of health checks, for metrics.
 type HealthObserver interface {
-	// HealthAnswered reports the result of a request for /health.
-	HealthAnswered(healthy bool)
+	// HealthReported records the result of a request for /health.
+	HealthReported(healthy bool)
 	// HealthChecked reports one check of "livez" or "readyz".
 	HealthChecked(kind, name string, ok bool)
 }
@@ -62,7 +62,7 @@ func (p *healthPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	q := r.URL.Query()
 	reason := p.whyUnhealthy(r.Context(), q["exclude"], q.Get("serializable") == "true")
-	p.observe.HealthAnswered(reason == "")
+	p.observe.HealthReported(reason == "")
 
 	response := healthResponse{Health: "true"}
 	if reason != "" {

@@ -39,7 +39,7 @@ func (m *member) Read(_ context.Context, linearizable bool) error {
 // tally counts health check results.
 type tally struct{ lines []string }
 
-func (t *tally) HealthAnswered(healthy bool) { t.note("health", "", healthy) }
+func (t *tally) HealthReported(healthy bool) { t.note("health", "", healthy) }
 func (t *tally) HealthChecked(kind, name string, ok bool) {
 	t.note(kind, "/"+name, ok)
 }

@@ -38,15 +38,15 @@ func TestAnonymousProbesAgain(t *testing.T) {
 	if err := <-first; err != nil {
 		t.Error(err)
 	}
-	refused := errors.New("user name is empty")
+	rejected := errors.New("user name is empty")
 	for got := 0; got < callers; {
 		select {
 		case <-kv.began:
-			kv.response <- refused
+			kv.response <- rejected
 		case err := <-results:
 			got++
-			if !errors.Is(err, refused) {
-				t.Errorf("got error %v, want %v; an earlier request must not authorize this one", err, refused)
+			if !errors.Is(err, rejected) {
+				t.Errorf("got error %v, want %v; an earlier request must not authorize this one", err, rejected)
 			}
 		}
 	}

@@ -67,8 +67,8 @@ func startGateway(ctx context.Context, sys System, o gatewayOptions) (code int) 
 		fmt.Fprintln(logs.Text, err)
 		return 1
 	}
-	if refusal := o.check(ctx, sys, backends); refusal != "" {
-		fmt.Fprintln(sys.Stdout, refusal)
+	if rejection := o.check(ctx, sys, backends); rejection != "" {
+		fmt.Fprintln(sys.Stdout, rejection)
 		return 1
 	}
 	limit, err := maxConnections()
@@ -127,7 +127,7 @@ func (o *gatewayOptions) backends(ctx context.Context, sys System, lg *zap.Logge
 }
 
 // check returns an error text if the gateway would connect to itself.
-func (o *gatewayOptions) check(ctx context.Context, sys System, backends []net.SRV) (refusal string) {
+func (o *gatewayOptions) check(ctx context.Context, sys System, backends []net.SRV) (rejection string) {
 	host, port, err := net.SplitHostPort(o.listen)
 	if err != nil {
 		return "failed to validate listen address: " + o.listen

@@ -46,7 +46,7 @@ func (a *fakeAsync) begin(
 		if err != nil {
 			f = nil
 		}
-		c.Answer(nil, f, err)
+		c.Respond(nil, f, err)
 		c.Flusher().Flush()
 		cancel(nil)
 	})
@@ -191,7 +191,7 @@ func TestCostlyWritesWait(t *testing.T) {
 			t.Errorf("%d writes ran at once, want at most %d", n, atOnce)
 		}
 		m.running.Add(-1)
-		c.Answer(nil, nil, nil)
+		c.Respond(nil, nil, nil)
 		c.Flusher().Flush()
 	}
 	for range calls {

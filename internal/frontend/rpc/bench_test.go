@@ -39,7 +39,7 @@ func (m *promptMember) Submit() {
 	resp := wire.AppendPutResponse(nil, m.Header(), nil)
 	for _, c := range m.puts {
 		flusher := c.Flusher()
-		c.Answer(resp, nil, nil)
+		c.Respond(resp, nil, nil)
 		flusher.Flush()
 	}
 	m.puts = m.puts[:0]

@@ -24,7 +24,7 @@ import (
 //
 //	now       the response is ready at once. It is written together with the responses to the
 //	          other requests from the same socket read
-//	async     the server responds later, to many calls together (see lane)
+//	async     the server responds later, to many calls together (see replyBatch)
 //	blocking  the call may block or take long: it gets a goroutine
 //
 // The checks, their order, the counters and the log lines are the same as in method.go.
@@ -34,7 +34,7 @@ type hotMethods struct {
 	gate    *gate
 	async   Async
 	slow    slowLog
-	lane    lane
+	replies replyBatch
 	scratch sync.Pool // of *scratch
 
 	maxTxnOps int
@@ -107,14 +107,14 @@ type scratch struct {
 // keepScratchBytes is the size of the largest buffer that is kept for reuse.
 const keepScratchBytes = 64 << 10
 
-// lane collects responses until Flush. Several goroutines may add responses at the same time. One of them may
+// replyBatch collects responses until Flush. Several goroutines may add responses at the same time. One of them may
 // hold the raft lock, so a goroutine that holds mu must not propose (docs/internals/locks.md).
-type lane struct {
+type replyBatch struct {
 	mu      lockorder.Mutex[lockorder.Responses]
 	replies grpcserver.Replies
 }
 
-func (l *lane) reply(c *grpcserver.Call, msg []byte, large *wire.Frame) {
+func (l *replyBatch) reply(c *grpcserver.Call, msg []byte, large *wire.Frame) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if large == nil {
@@ -124,14 +124,14 @@ func (l *lane) reply(c *grpcserver.Call, msg []byte, large *wire.Frame) {
 	}
 }
 
-func (l *lane) fail(c *grpcserver.Call, err error) {
+func (l *replyBatch) fail(c *grpcserver.Call, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.replies.Fail(c, err)
 }
 
 // Flush implements caller.Flusher.
-func (l *lane) Flush() {
+func (l *replyBatch) Flush() {
 	l.mu.Lock()
 	l.replies.Flush()
 	l.mu.Unlock()
@@ -236,20 +236,20 @@ func (x *call) block() {
 
 func (x *call) reject(err error) { x.respond(nil, nil, nil, err) }
 
-// Answer implements caller.Completion.
-func (x *call) Answer(msg []byte, large *wire.Frame, err error) {
-	x.respond(&x.hot.lane, msg, large, err)
+// Respond implements caller.Completion.
+func (x *call) Respond(msg []byte, large *wire.Frame, err error) {
+	x.respond(&x.hot.replies, msg, large, err)
 }
 
 // Flusher implements caller.Completion.
-func (x *call) Flusher() caller.Flusher { return &x.hot.lane }
+func (x *call) Flusher() caller.Flusher { return &x.hot.replies }
 
 // reasonTrailer is the trailer that says why package admission rejected a call.
 const reasonTrailer = "keelson-reason"
 
 // respond ends the call. If l is not nil, the response is sent by l's next Flush. Work that grows with the
 // response is done before l is locked, because all asynchronous calls share l.
-func (x *call) respond(l *lane, msg []byte, large *wire.Frame, err error) {
+func (x *call) respond(l *replyBatch, msg []byte, large *wire.Frame, err error) {
 	o := x.method.observer
 	if large != nil {
 		msg = large.Bytes()
@@ -263,7 +263,7 @@ func (x *call) respond(l *lane, msg []byte, large *wire.Frame, err error) {
 	x.keepSlow(measured, took, 0)
 	x.kept = nil
 	if err != nil {
-		if why, ok := errors.AsType[*admission.Refusal](err); ok {
+		if why, ok := errors.AsType[*admission.Rejection](err); ok {
 			x.SetTrailer(metadata.Pairs(reasonTrailer, why.Text))
 		}
 		st := toStatus(err)
@@ -277,7 +277,7 @@ func (x *call) respond(l *lane, msg []byte, large *wire.Frame, err error) {
 		}
 		return
 	}
-	x.trace.Answer(msg)
+	x.trace.Response(msg)
 	x.sent(len(msg))
 	switch {
 	case l != nil:

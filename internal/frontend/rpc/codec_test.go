@@ -58,7 +58,7 @@ func TestCodecMarshal(t *testing.T) {
 	}
 }
 
-func TestStatusOfEveryRefusal(t *testing.T) {
+func TestStatusOfEveryRejection(t *testing.T) {
 	for _, e := range errs.All() {
 		wrapped := fmt.Errorf("range [a, b): %w", e)
 		wantStatus(t, toStatus(wrapped).Err(), codes.Code(e.Code), e.Text)

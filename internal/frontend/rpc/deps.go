@@ -105,18 +105,18 @@ type Watch interface {
 	NewServedStream(l *watch.ReadyList, owner watch.Owner, client any) *watch.Stream
 	// NewStream opens a stream whose responses are read with Next, for the client of ctx.
 	NewStream(ctx context.Context) WatchStream
-	// Refusal returns why the client may not watch the keys, or "" if it may.
-	Refusal(ctx context.Context, keys base.KeyRange) (reason string)
-	// RejectionNow is like Refusal, but never waits. If ok is false, use Refusal.
+	// Rejection returns why the client may not watch the keys, or "" if it may.
+	Rejection(ctx context.Context, keys base.KeyRange) (reason string)
+	// RejectionNow is like Rejection, but never waits. If ok is false, use Rejection.
 	RejectionNow(c caller.Client, keys base.KeyRange) (reason string, ok bool)
 }
 
-// WatchStream is one Watch stream of package watch. Create, Refuse, Cancel and Progress are called
+// WatchStream is one Watch stream of package watch. Create, Reject, Cancel and Progress are called
 // from one goroutine, and Next from another. Close is called once. It may run concurrently with
 // the other methods, and those methods may still be called after Close.
 type WatchStream interface {
 	Create(watch.CreateRequest)
-	Refuse(reason string)
+	Reject(reason string)
 	Cancel(id int64)
 	Progress()
 	// Next waits for the next response. It returns ctx's error, or the reason why the stream ended.
@@ -234,13 +234,13 @@ type Tracer interface {
 	Begin(ctx context.Context, method string) Trace
 }
 
-// Trace is the span of one call. Request and Answer may be called at the same time.
+// Trace is the span of one call. Request and Response may be called at the same time.
 type Trace interface {
 	// Request is called for each decoded request. The request is valid only until the method returns.
 	Request(req any)
-	// Answer is called with the encoded responses of hot methods before they are sent. It is not
+	// Response is called with the encoded responses of hot methods before they are sent. It is not
 	// called for a response that is encoded while it is sent.
-	Answer(msg []byte)
+	Response(msg []byte)
 	// End is called last, with the status that the client gets, or nil for OK.
 	End(err error)
 }

@@ -195,7 +195,7 @@ func (k *keepAliveStream) sendLocked(h wire.ResponseHeader, id base.LeaseID, ttl
 	case k.ended != nil:
 	default:
 		k.buf = wire.AppendLeaseKeepAliveResponse(k.buf[:0], h, id, ttl)
-		k.trace.Answer(k.buf)
+		k.trace.Response(k.buf)
 		if k.stream.Send(k.buf) == nil {
 			k.observer.Sent()
 			k.gate.observer.BytesSent(len(k.buf))

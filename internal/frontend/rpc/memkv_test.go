@@ -145,8 +145,8 @@ func (s *memKV) Txn(ctx context.Context, r *wire.TxnRequest) (*wire.Frame, error
 	return wire.NewTxnResponse(s.header(), succeeded, responses.Bytes), nil
 }
 
-func (s *memKV) NewStream(context.Context) WatchStream         { return &memStream{store: s} }
-func (s *memKV) Refusal(context.Context, base.KeyRange) string { return "" }
+func (s *memKV) NewStream(context.Context) WatchStream           { return &memStream{store: s} }
+func (s *memKV) Rejection(context.Context, base.KeyRange) string { return "" }
 func (s *memKV) NewServedStream(*watch.ReadyList, watch.Owner, any) *watch.Stream {
 	panic("not used")
 }
@@ -164,7 +164,7 @@ func (w *memStream) Create(r watch.CreateRequest) {
 	w.req = r
 	w.store.waiting <- string(r.Key)
 }
-func (w *memStream) Refuse(string) {}
+func (w *memStream) Reject(string) {}
 func (w *memStream) Cancel(int64)  {}
 func (w *memStream) Progress()     {}
 func (w *memStream) Close()        {}

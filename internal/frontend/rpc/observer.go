@@ -31,6 +31,6 @@ func (discard) Handled(codes.Code, time.Time)                    {}
 // noTrace is the Trace of a call without spans.
 type noTrace struct{}
 
-func (noTrace) Request(any)   {}
-func (noTrace) Answer([]byte) {}
-func (noTrace) End(error)     {}
+func (noTrace) Request(any)     {}
+func (noTrace) Response([]byte) {}
+func (noTrace) End(error)       {}

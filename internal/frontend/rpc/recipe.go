@@ -134,8 +134,8 @@ func (s *recipe) follow(
 // rejected before permissions are checked.
 func createWatcher(ctx context.Context, w Watch, stream WatchStream, r watch.CreateRequest) {
 	if r.StartRev >= 0 {
-		if reason := w.Refusal(ctx, r.KeyRange); reason != "" {
-			stream.Refuse(reason)
+		if reason := w.Rejection(ctx, r.KeyRange); reason != "" {
+			stream.Reject(reason)
 			return
 		}
 	}

@@ -200,7 +200,7 @@ func TestLockWithLongName(t *testing.T) {
 	}
 }
 
-func TestLockRefusals(t *testing.T) {
+func TestLockRejections(t *testing.T) {
 	r, store := serveRecipes(t)
 	ctx := t.Context()
 	store.lapsed = 5

@@ -34,7 +34,7 @@ func (f *fakeTracer) Begin(ctx context.Context, method string) Trace {
 	return f
 }
 func (f *fakeTracer) Request(req any) { f.note("%T", req) }
-func (f *fakeTracer) Answer([]byte)   { f.note("response") }
+func (f *fakeTracer) Response([]byte) { f.note("response") }
 func (f *fakeTracer) End(err error) {
 	f.note("%v", status.Code(err))
 	f.ended <- struct{}{}

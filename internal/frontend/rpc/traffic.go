@@ -60,8 +60,8 @@ const (
 )
 
 // count records a finished call whose response has the given number of bytes. The found argument is the count
-// field of a list response, took is the time since the call arrived, and l is the lane passed to respond.
-func (x *call) count(l *lane, bytes int, found int64, took time.Duration) {
+// field of a list response, took is the time since the call arrived, and l is the replyBatch passed to respond.
+func (x *call) count(l *replyBatch, bytes int, found int64, took time.Duration) {
 	if x.account == nil {
 		return
 	}
@@ -120,7 +120,7 @@ func (x *call) recordSlow(measured func(req any) callStats, took, sending time.D
 		Writes:        true,
 		Arrived:       x.arrived,
 		Agreed:        cmp.Or(x.agreed, x.arrived),
-		Answered:      x.arrived.Add(took - sending),
+		Responded:     x.arrived.Add(took - sending),
 		Sent:          x.arrived.Add(took),
 	}
 	switch r := req.(type) {

@@ -217,7 +217,7 @@ func TestDuplicatesAgainstLists(t *testing.T) {
 		}
 		return ops
 	}
-	refused := 0
+	rejected := 0
 	for i := range 20000 {
 		ops := random(i % 5)
 		_, _, ok := listedChanges(ops)
@@ -228,11 +228,11 @@ func TestDuplicatesAgainstLists(t *testing.T) {
 			t.Fatalf("seed %d, transaction %d: changesOf: got error %v, want success = %v", seed, i, err, ok)
 		}
 		if !ok {
-			refused++
+			rejected++
 		}
 	}
-	if refused == 0 || refused == 20000 {
-		t.Fatalf("%d of 20000 generated transactions were rejected, want some but not all", refused)
+	if rejected == 0 || rejected == 20000 {
+		t.Fatalf("%d of 20000 generated transactions were rejected, want some but not all", rejected)
 	}
 }
 

@@ -194,7 +194,7 @@ func (f *watchCall) create(r watch.CreateRequest) {
 // createAsync is like create, for a client whose login this member has not applied yet. It returns when the
 // stream ends, at the latest.
 func (f *watchCall) createAsync(ctx context.Context, r watch.CreateRequest) {
-	reason := f.service.watch.Refusal(ctx, r.KeyRange)
+	reason := f.service.watch.Rejection(ctx, r.KeyRange)
 	f.mu.Lock()
 	f.createOrReject(caller.FromContext(ctx), r, reason)
 	f.asking = false

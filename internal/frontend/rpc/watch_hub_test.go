@@ -52,9 +52,9 @@ func (s *hubStore) NewServedStream(l *watch.ReadyList, owner watch.Owner, client
 	return s.hub.NewServedStream(l, owner, client)
 }
 
-// Refusal rejects keys with the suffix "secret". For keys with the prefix "later", it first waits until the
+// Rejection rejects keys with the suffix "secret". For keys with the prefix "later", it first waits until the
 // known channel is closed.
-func (s *hubStore) Refusal(_ context.Context, keys base.KeyRange) string {
+func (s *hubStore) Rejection(_ context.Context, keys base.KeyRange) string {
 	if strings.HasPrefix(string(keys.Key), "later") {
 		<-s.known
 	}
@@ -68,7 +68,7 @@ func (s *hubStore) RejectionNow(_ caller.Client, keys base.KeyRange) (string, bo
 	if strings.HasPrefix(string(keys.Key), "later") {
 		return "", false
 	}
-	return s.Refusal(context.Background(), keys), true
+	return s.Rejection(context.Background(), keys), true
 }
 
 // put writes n revisions as one batch.

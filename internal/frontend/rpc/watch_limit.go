@@ -21,7 +21,7 @@ func (f *watchCall) createOrReject(c caller.Client, r watch.CreateRequest, reaso
 	}
 	f.limited.ask(release)
 	if reason != "" {
-		f.stream.Refuse(reason)
+		f.stream.Reject(reason)
 	} else {
 		f.stream.Create(r)
 	}

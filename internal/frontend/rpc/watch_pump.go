@@ -203,7 +203,7 @@ func (p *pumpRun) appendControl(f *watchCall, r *watch.Response) {
 	msg := wire.WatchResponse{WatchID: r.WatchID, Created: r.Created, Canceled: r.Canceled,
 		CompactRevision: r.CompactRevision, CancelReason: r.CancelReason}
 	p.message = msg.AppendBody(p.message)
-	f.trace.Answer(p.message)
+	f.trace.Response(p.message)
 }
 
 // sendShared queues a response without copying its events.

@@ -94,9 +94,9 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// TestWatchRefused checks that a rejection is a response in the stream. Requests stay in order while the server
+// TestWatchRejected checks that a rejection is a response in the stream. Requests stay in order while the server
 // waits for a login to be applied.
-func TestWatchRefused(t *testing.T) {
+func TestWatchRejected(t *testing.T) {
 	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{}))
 	stream := m.open(t, t.Context())
 	ask(t, stream,

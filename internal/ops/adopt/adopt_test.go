@@ -303,8 +303,8 @@ func TestSections(t *testing.T) {
 	}
 }
 
-// TestRefusals checks that every error says what is wrong, and leaves the disk unchanged.
-func TestRefusals(t *testing.T) {
+// TestRejections checks that every error says what is wrong, and leaves the disk unchanged.
+func TestRejections(t *testing.T) {
 	newer, headless := good, good
 	newer.Version = "3.8.0"
 	headless.Applied, headless.Term = 0, 0

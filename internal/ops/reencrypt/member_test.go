@@ -155,12 +155,12 @@ func TestRun(t *testing.T) {
 			r.KeyId != "" {
 			t.Errorf("without a key: %v", r)
 		}
-		var refused *errs.Error
+		var rejected *errs.Error
 		if _, err := s.Conversion.RotateKeys(
 			t.Context(),
 			nil,
-		); !errors.As(err, &refused) ||
-			refused.Code != errs.FailedPrecondition {
+		); !errors.As(err, &rejected) ||
+			rejected.Code != errs.FailedPrecondition {
 			t.Errorf("a new data key without an outer one: %v", err)
 		}
 		s.wantMetrics()

@@ -19,8 +19,8 @@ func TestConditions(t *testing.T) {
 	}
 	const all = "state divergence identity"
 	for _, c := range []struct {
-		name, refused string
-		change        func(*view, *request)
+		name, rejected string
+		change         func(*view, *request)
 	}{
 		{"nothing", "", func(*view, *request) {}},
 		{"removed", all, func(v *view, _ *request) { v.members = v.members[1:] }},
@@ -47,7 +47,7 @@ func TestConditions(t *testing.T) {
 			v, r := fiveMembers(kind)
 			v.now = now
 			c.change(v, r)
-			if err := v.checkFirst(r); (err != nil) != strings.Contains(c.refused, kind) {
+			if err := v.checkFirst(r); (err != nil) != strings.Contains(c.rejected, kind) {
 				t.Errorf("%s, %s: %v", c.name, kind, err)
 			}
 		}

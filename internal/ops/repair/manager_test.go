@@ -89,8 +89,8 @@ func TestSlowHashes(t *testing.T) {
 	})
 }
 
-// TestNoRoom checks that a repair does not begin unless the old files and the new ones fit.
-func TestNoRoom(t *testing.T) {
+// TestNoSpace checks that a repair does not begin unless the old files and the new ones fit.
+func TestNoSpace(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		quota, raftLog int64

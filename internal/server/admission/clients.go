@@ -56,14 +56,14 @@ type client struct {
 	conns               int
 	queued, queuedBytes int
 	counts              [2]counts            // for the current and the previous period
-	refusals            []*keelsonv1.Refusal // newest first; each is immutable
+	rejections          []*keelsonv1.Refusal // newest first; each is immutable
 	noticed             time.Time
 }
 
 type counts struct {
-	started, refused int64
-	cost             time.Duration
-	waits            Histogram
+	started, rejected int64
+	cost              time.Duration
+	waits             Histogram
 }
 
 func (c *Controller) connLocked(from Origin) *conn {
@@ -113,7 +113,7 @@ func (c *Controller) waitedLocked(t *Ticket, now time.Time) {
 	c.totals[t.Lane].Waits.add(d)
 }
 
-// Reason is the kind of a Refusal.
+// Reason is the kind of a Rejection.
 type Reason uint8
 
 // The reasons for rejecting a request. docs/operate/fairness.md explains them.
@@ -129,29 +129,29 @@ func (r Reason) String() string {
 	return [reasons]string{"queue-full", "timeout", "limit", "memory"}[r]
 }
 
-// Refusal says why a request was not started.
-type Refusal struct {
+// Rejection says why a request was not started.
+type Rejection struct {
 	Reason Reason
 	Text   string // printable ASCII
 }
 
-func (r *Refusal) Error() string { return r.Text }
+func (r *Rejection) Error() string { return r.Text }
 
-// refuseLocked records a rejection and returns it as an error.
-func (c *Controller) refuseLocked(
+// rejectLocked records a rejection and returns it as an error.
+func (c *Controller) rejectLocked(
 	cl *client,
 	lane Lane,
 	request string,
 	cost time.Duration,
-	why *Refusal,
+	why *Rejection,
 	now time.Time,
 ) error {
-	c.totals[lane].Refused[why.Reason]++
-	cl.counts[0].refused++
+	c.totals[lane].Rejected[why.Reason]++
+	cl.counts[0].rejected++
 	if c.cfg.HideKeys {
 		request, _, _ = strings.Cut(request, " ") // see Describe
 	}
-	cl.refusals = slices.Insert(cl.refusals[:min(len(cl.refusals), keptRejections-1)], 0, &keelsonv1.Refusal{
+	cl.rejections = slices.Insert(cl.rejections[:min(len(cl.rejections), keptRejections-1)], 0, &keelsonv1.Refusal{
 		UnixMs:  now.UnixMilli(),
 		Request: request,
 		Lane:    lane.String(),

@@ -108,22 +108,22 @@ func (c *Controller) SetMemory(part float64) {
 	c.memory = part
 }
 
-// CheckMemory returns a *Refusal for a bulk read if the memory is nearly used up.
+// CheckMemory returns a *Rejection for a bulk read if the memory is nearly used up.
 func (c *Controller) CheckMemory(from Origin, r Request, now time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.Queues(from) || c.memory < memoryFull {
 		return nil
 	}
-	why := &Refusal{Memory, fmt.Sprintf("%.0f percent of the memory limit are in use", 100*c.memory)}
-	return c.refuseLocked(c.connLocked(from).client, Bulk, r.Describe(), 0, why, now)
+	why := &Rejection{Memory, fmt.Sprintf("%.0f percent of the memory limit are in use", 100*c.memory)}
+	return c.rejectLocked(c.connLocked(from).client, Bulk, r.Describe(), 0, why, now)
 }
 
 // Queues reports whether requests from the given origin need tickets.
 func (c *Controller) Queues(from Origin) bool { return c.cfg.Fair && from.Addr() != nil }
 
 // Write submits the ticket of a write. If the start result is true, the caller must start the write. A non-nil
-// error is always a *Refusal. In all other cases the ticket is waiting or has already left the queue. The caller
+// error is always a *Rejection. In all other cases the ticket is waiting or has already left the queue. The caller
 // must later call Applied or Leave.
 func (c *Controller) Write(t *Ticket, from Origin, now time.Time) (start bool, err error) {
 	c.mu.Lock()
@@ -140,7 +140,7 @@ func (c *Controller) Write(t *Ticket, from Origin, now time.Time) (start bool, e
 		limit = tightQueuedBytes
 	}
 	if g.bytes >= 2*limit || g.bytes >= limit && t.conn.client.queuedBytes >= g.bytes/g.flows() {
-		return false, c.refuseTicketLocked(t, &Refusal{QueueFull, fmt.Sprintf("%d MiB of writes wait", g.bytes>>20)}, now)
+		return false, c.rejectTicketLocked(t, &Rejection{QueueFull, fmt.Sprintf("%d MiB of writes wait", g.bytes>>20)}, now)
 	}
 	return c.enterLocked(t, now), nil
 }
@@ -254,7 +254,7 @@ func (c *Controller) LeaderChanged(now time.Time) {
 	c.gates[writes].nextPeriod(now)
 }
 
-// failure is a pending call to Request.Refuse.
+// failure is a pending call to Request.Reject.
 type failure struct {
 	request Request
 	err     error
@@ -276,7 +276,7 @@ func (c *Controller) dispatchAndUnlock(now time.Time, failed []failure, at ...*g
 	}
 	c.mu.Unlock()
 	for _, f := range failed {
-		f.request.Refuse(f.err)
+		f.request.Reject(f.err)
 	}
 	return wrote
 }
@@ -322,14 +322,14 @@ func (c *Controller) expireLocked(g *gate, failed []failure, now time.Time) []fa
 	for _, t := range g.arrivedBy(now.Add(-c.cfg.MaxQueueTime)) {
 		if !t.NoExpiry && t.Lane != Vital {
 			c.waitedLocked(t, now)
-			why := &Refusal{Timeout, fmt.Sprintf("waited %gs in the %v lane", c.cfg.MaxQueueTime.Seconds(), t.Lane)}
-			failed = append(failed, failure{t.Request, c.refuseTicketLocked(t, why, now)})
+			why := &Rejection{Timeout, fmt.Sprintf("waited %gs in the %v lane", c.cfg.MaxQueueTime.Seconds(), t.Lane)}
+			failed = append(failed, failure{t.Request, c.rejectTicketLocked(t, why, now)})
 		}
 	}
 	return failed
 }
 
-func (c *Controller) refuseTicketLocked(t *Ticket, why *Refusal, now time.Time) error {
+func (c *Controller) rejectTicketLocked(t *Ticket, why *Rejection, now time.Time) error {
 	t.leave()
-	return c.refuseLocked(t.conn.client, t.Lane, t.Request.Describe(), t.cost, why, now)
+	return c.rejectLocked(t.conn.client, t.Lane, t.Request.Describe(), t.cost, why, now)
 }

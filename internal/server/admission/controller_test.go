@@ -12,12 +12,12 @@ import (
 // request is a Request that records whether it was started or rejected.
 type request struct {
 	Ticket
-	started       bool
-	fail, refusal error
+	started         bool
+	fail, rejection error
 }
 
 func (r *request) Start() error     { r.started = r.fail == nil; return r.fail }
-func (r *request) Refuse(err error) { r.refusal = err }
+func (r *request) Reject(err error) { r.rejection = err }
 func (r *request) Describe() string { return "Put k" }
 
 func newController() *Controller {
@@ -29,7 +29,7 @@ func newController() *Controller {
 func (c *Controller) put(from Origin, bytes int) *request {
 	r := &request{}
 	r.Ticket = Ticket{Request: r, Lane: Normal, Bytes: bytes}
-	r.started, r.refusal = c.Write(&r.Ticket, from, epoch)
+	r.started, r.rejection = c.Write(&r.Ticket, from, epoch)
 	return r
 }
 
@@ -49,8 +49,8 @@ func (c *Controller) fill(from Origin) (*request, int) {
 	}
 }
 
-func isRefusal(err error, want Reason) bool {
-	why, ok := errors.AsType[*Refusal](err)
+func isRejection(err error, want Reason) bool {
+	why, ok := errors.AsType[*Rejection](err)
 	return ok && why.Reason == want
 }
 
@@ -91,9 +91,9 @@ func TestLostWritesLeaveTheWindow(t *testing.T) {
 		failing.fail = errors.New("stopped")
 		c.Leave(&gone.Ticket, epoch)
 		event(c)
-		if n+1 != maxRunning || gone.started || !errors.Is(failing.refusal, failing.fail) || !last.started {
+		if n+1 != maxRunning || gone.started || !errors.Is(failing.rejection, failing.fail) || !last.started {
 			t.Errorf("%s: got %d running, gone started = %v, error %v, last started = %v; want %d, false, %v, true",
-				name, n, gone.started, failing.refusal, last.started, maxRunning-1, failing.fail)
+				name, n, gone.started, failing.rejection, last.started, maxRunning-1, failing.fail)
 		}
 		c.Leave(&lost.Ticket, epoch)
 		if c.gates[writes].weight() != last.weight {
@@ -102,13 +102,13 @@ func TestLostWritesLeaveTheWindow(t *testing.T) {
 	}
 }
 
-func TestFullQueueRefusesItsCause(t *testing.T) {
+func TestFullQueueRejectsItsCause(t *testing.T) {
 	c, greedy := newController(), connect(1)
 	c.fill(greedy)
 	c.put(greedy, maxQueuedBytes)
-	if a, b := c.put(greedy, 1), c.put(connect(2), 2<<20); !isRefusal(a.refusal, QueueFull) || b.refusal != nil {
+	if a, b := c.put(greedy, 1), c.put(connect(2), 2<<20); !isRejection(a.rejection, QueueFull) || b.rejection != nil {
 		t.Errorf("got error %v for the greedy client and %v for the other, want QueueFull and nil",
-			a.refusal, b.refusal)
+			a.rejection, b.rejection)
 	}
 	c.cfg.HideKeys = true
 	c.put(greedy, 1)
@@ -124,13 +124,13 @@ func TestBurstIsRejectedOnlyWhenMemoryIsShort(t *testing.T) {
 	c, from := newController(), connect(1)
 	c.fill(from)
 	for i := range 300 {
-		if r := c.put(from, 1<<20); r.refusal != nil {
-			t.Fatalf("write %d: got %v, want it to wait", i, r.refusal)
+		if r := c.put(from, 1<<20); r.rejection != nil {
+			t.Fatalf("write %d: got %v, want it to wait", i, r.rejection)
 		}
 	}
 	c.SetMemory(memoryTight)
-	if r := c.put(from, 1<<20); !isRefusal(r.refusal, QueueFull) {
-		t.Errorf("when memory is short: got %v, want a full queue", r.refusal)
+	if r := c.put(from, 1<<20); !isRejection(r.rejection, QueueFull) {
+		t.Errorf("when memory is short: got %v, want a full queue", r.rejection)
 	}
 }
 
@@ -164,8 +164,8 @@ func TestReadSlots(t *testing.T) {
 		t.Fatal("a slot must pass to one read")
 	}
 	c.Tick(epoch.Add(5 * time.Second))
-	if third.refusal != nil || late.refusal != nil {
-		t.Errorf("reads that waited for 5s: got %v and %v, want them to keep waiting", third.refusal, late.refusal)
+	if third.rejection != nil || late.rejection != nil {
+		t.Errorf("reads that waited for 5s: got %v and %v, want them to keep waiting", third.rejection, late.rejection)
 	}
 	c.Tick(epoch.Add(6 * time.Second))
 	if !third.started {
@@ -181,7 +181,7 @@ func TestMemory(t *testing.T) {
 		t.Error("bulk reads must wait for each other")
 	}
 	c.SetMemory(0.95)
-	if !isRefusal(c.CheckMemory(connect(1), &request{}, epoch), Memory) || !c.put(connect(1), 1).started {
+	if !isRejection(c.CheckMemory(connect(1), &request{}, epoch), Memory) || !c.put(connect(1), 1).started {
 		t.Error("only bulk reads must be refused")
 	}
 }
@@ -209,14 +209,14 @@ func TestWritesExpireOnlyUnderOverload(t *testing.T) {
 		c, from, vital := newController(), connect(1), &request{}
 		normal, _ := c.fill(from)
 		vital.Ticket = Ticket{Request: vital, Lane: Vital}
-		vital.started, vital.refusal = c.Write(&vital.Ticket, from, epoch)
+		vital.started, vital.rejection = c.Write(&vital.Ticket, from, epoch)
 		for _, second := range appliedAt {
 			c.Applied(&Ticket{}, 0, epoch.Add(time.Duration(second)*time.Second))
 		}
 		c.Tick(epoch.Add(5 * time.Second))
-		if isRefusal(normal.refusal, Timeout) != (name == "overload") || vital.refusal != nil {
+		if isRejection(normal.rejection, Timeout) != (name == "overload") || vital.rejection != nil {
 			t.Errorf("%s: normal write: %v, vital write: %v; want only the normal one to expire, under overload",
-				name, normal.refusal, vital.refusal)
+				name, normal.rejection, vital.rejection)
 		}
 	}
 }

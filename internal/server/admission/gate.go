@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Request is the owner of a Ticket. If the ticket has to wait, the Controller later calls Start or Refuse,
+// Request is the owner of a Ticket. If the ticket has to wait, the Controller later calls Start or Reject,
 // unless the ticket leaves first.
 type Request interface {
-	// Start is called with the Controller's lock held. It must not block. If it returns an error, Refuse is called
+	// Start is called with the Controller's lock held. It must not block. If it returns an error, Reject is called
 	// with that error.
 	Start() error
-	// Refuse is called without the lock. It must not block.
-	Refuse(error)
+	// Reject is called without the lock. It must not block.
+	Reject(error)
 	// Describe returns the kind and the key, for operators. The lock is held.
 	Describe() string
 }

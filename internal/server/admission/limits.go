@@ -30,8 +30,8 @@ type Rule struct {
 }
 
 type use struct {
-	requests, written       bucket
-	watchers, size, refused int64
+	requests, written        bucket
+	watchers, size, rejected int64
 }
 
 // match selects the requests to which a rule applies. A zero field matches everything.
@@ -217,7 +217,7 @@ type sizedPut struct {
 }
 
 // Charge counts a request against the rules that match its operations. If the request would exceed any of
-// these rules, it is not counted at all and Charge returns a *Refusal. The stored function returns the current size
+// these rules, it is not counted at all and Charge returns a *Rejection. The stored function returns the current size
 // in bytes of a key and its value, or 0 if the key does not exist. That function is called without the lock,
 // and only if the rate limits allow the request.
 func (c *Controller) Charge(from Origin, kind string, ops []Op, stored func(key []byte) int, now time.Time) error {
@@ -288,7 +288,7 @@ func (ch charge) exceeds(now time.Time) string {
 }
 
 // Watch counts a new watcher. The caller must call release once when the watcher ends. The release function is nil
-// if no rule counts the watcher. A non-nil error is always a *Refusal.
+// if no rule counts the watcher. A non-nil error is always a *Rejection.
 func (c *Controller) Watch(from Origin, keys base.KeyRange, now time.Time) (release func(), err error) {
 	matching, _ := c.rulesFor(nil, from, keys)
 	rules := slices.DeleteFunc(matching, func(r *Rule) bool { return r.watchers == 0 })
@@ -316,13 +316,13 @@ func (c *Controller) Watch(from Origin, keys base.KeyRange, now time.Time) (rele
 }
 
 func (c *Controller) limitedLocked(from Origin, r *Rule, request, limit string, now time.Time) error {
-	r.use.refused++
-	return c.refuseLocked(
+	r.use.rejected++
+	return c.rejectLocked(
 		c.connLocked(from).client,
 		r.lane,
 		request,
 		0,
-		&Refusal{Limit, fmt.Sprintf("limit %+q: %s", r.name, limit)},
+		&Rejection{Limit, fmt.Sprintf("limit %+q: %s", r.name, limit)},
 		now,
 	)
 }

@@ -184,7 +184,7 @@ func TestRateIsCheckedBeforeValuesAreRead(t *testing.T) {
 	c.SetRules(ParseLimits([]byte("limits: [{name: s, match: {prefix: s}, size: 1MB, requests: 1/s}]")))
 	for i := range 2 {
 		err := c.Charge(connect(1), "Put", []Op{{Key: []byte("s"), Written: 1}}, func([]byte) int { read++; return 0 }, epoch)
-		if isRefusal(err, Limit) != (i == 1) || read != 1 {
+		if isRejection(err, Limit) != (i == 1) || read != 1 {
 			t.Errorf("put %d: Charge = %v after %d reads, want 1 read and only put 1 rejected", i, err, read)
 		}
 	}

@@ -40,9 +40,9 @@ func (cl *client) waited(percent int64) time.Duration {
 
 // LaneTotals holds a lane's statistics since startup.
 type LaneTotals struct {
-	Queued  int // number of tickets currently waiting
-	Waits   Histogram
-	Refused [reasons]int64 // by Reason
+	Queued   int // number of tickets currently waiting
+	Waits    Histogram
+	Rejected [reasons]int64 // by Reason
 }
 
 // Totals returns the statistics indexed by Lane, and whether the limits file is invalid.
@@ -64,7 +64,7 @@ func (c *Controller) Report(now time.Time) *keelsonv1.AdmissionResponse {
 	totals, _ := c.Totals()
 	for l, t := range totals {
 		lane := &keelsonv1.AdmissionLane{Name: Lane(l).String(), Queued: int64(t.Queued), Waited: t.Waits.Count}
-		for _, n := range t.Refused {
+		for _, n := range t.Rejected {
 			lane.Refused += n
 		}
 		out.Lanes = append(out.Lanes, lane)
@@ -91,7 +91,7 @@ func (c *Controller) reportClients(out *keelsonv1.AdmissionResponse, now time.Ti
 		out.Clients = append(out.Clients, &keelsonv1.AdmissionClient{
 			Name: cl.name, CostUs: (a.cost + b.cost).Microseconds(), Queued: int64(cl.queued),
 			WaitP50Us: cl.waited(50).Microseconds(), WaitP99Us: cl.waited(1).Microseconds(),
-			Refused: a.refused + b.refused, Refusals: slices.Clone(cl.refusals),
+			Refused: a.rejected + b.rejected, Refusals: slices.Clone(cl.rejections),
 		})
 	}
 	for _, r := range c.Rules() {
@@ -109,7 +109,7 @@ func (r *Rule) report() *keelsonv1.Limit {
 		Watchers:              r.use.watchers,
 		MaxSizeBytes:          r.size,
 		SizeBytes:             r.use.size,
-		Refused:               r.use.refused,
+		Refused:               r.use.rejected,
 	}
 	if r.hasLane {
 		l.Priority = r.lane.String()

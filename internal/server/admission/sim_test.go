@@ -33,7 +33,7 @@ type sender struct {
 	bytes         int
 	lanes         []Lane // used in rotation
 	served, worst time.Duration
-	refused       int
+	rejected      int
 }
 
 type write struct {
@@ -96,9 +96,9 @@ func (r *write) Start() error {
 	return nil
 }
 
-func (r *write) Refuse(error) {
+func (r *write) Reject(error) {
 	r.decide()
-	r.by.refused++
+	r.by.rejected++
 	r.w.send(r.by)
 }
 
@@ -157,13 +157,13 @@ func TestShares(t *testing.T) {
 					t.Fatalf("seed %d, second %d: client %d in the %v lane got %.2f of its share, want at least 0.8",
 						seed, second, host, s.lanes[0], got)
 				}
-				if s.refused > 0 && host != 4 {
+				if s.rejected > 0 && host != 4 {
 					t.Fatalf("seed %d: client %d had requests rejected, want only client 4 to have any", seed, host)
 				}
 			}
 		}
 		t.Logf("seed %d: the least is %.2f of a share", seed, least)
-		if flood.refused == 0 {
+		if flood.rejected == 0 {
 			t.Errorf("seed %d: none of the flooding client's requests was rejected", seed)
 		}
 	}

@@ -6,15 +6,15 @@ import "keelson/internal/base/wire"
 type Completion interface {
 	// Client's methods are called only while the request is being admitted.
 	Client
-	// Answer delivers the response. It is the last call on the Completion, is made once on any goroutine, and must not
+	// Respond delivers the response. It is the last call on the Completion, is made once on any goroutine, and must not
 	// block. If err is not nil, the response is that error. Otherwise, if large is not nil, the response is that frame,
 	// which the Completion now owns. Otherwise msg holds the encoded response and is valid only during the call.
-	Answer(msg []byte, large *wire.Frame, err error)
-	// RespondFrom is like Answer for a response that is encoded while it is sent. It blocks until the response is
+	Respond(msg []byte, large *wire.Frame, err error)
+	// RespondFrom is like Respond for a response that is encoded while it is sent. It blocks until the response is
 	// sent, and closes src.
 	RespondFrom(src RangeSource)
 	// Keep is called while the request is being admitted. The raw argument is a copy of the request's bytes that stays
-	// unchanged until Answer returns.
+	// unchanged until Respond returns.
 	Keep(raw []byte)
 	// Flusher returns what to flush after all responses of a batch have been delivered.
 	Flusher() Flusher

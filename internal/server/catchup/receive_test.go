@@ -74,9 +74,9 @@ func TestSendAndReceive(t *testing.T) {
 	}
 }
 
-// TestReceiveRefused checks that invalid bodies leave nothing behind, and that a stale snapshot is read and
+// TestReceiveRejected checks that invalid bodies leave nothing behind, and that a stale snapshot is read and
 // dropped.
-func TestReceiveRefused(t *testing.T) {
+func TestReceiveRejected(t *testing.T) {
 	f := newFixture(t)
 	f.applied = 5
 	receive := func(index uint64, format, body string) error {

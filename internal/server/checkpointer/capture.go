@@ -202,7 +202,7 @@ func (m *Manager) release(c *capture, keep int) error {
 	m.WAL.AwaitSpace()
 	// At startup the revision log may have taken the space for the raft log's next file. Without that file not
 	// even a delete can be written.
-	if free, ahead := m.WAL.Room(); !ahead && free < minLogSpace {
+	if free, ahead := m.WAL.FreeSpace(); !ahead && free < minLogSpace {
 		if err := m.Member.Log().GiveUpSpare(m.WAL.RetrySpare); err != nil {
 			return err
 		}

@@ -295,9 +295,9 @@ func TestRaftLogHeld(t *testing.T) {
 	}
 }
 
-// TestMayMakeRoom checks that a checkpoint taken because the disk is full is repeated once entries have been
+// TestMayFreeSpace checks that a checkpoint taken because the disk is full is repeated once entries have been
 // applied, or after a while because files may have been deleted.
-func TestMayMakeRoom(t *testing.T) {
+func TestMayFreeSpace(t *testing.T) {
 	f := newFixture(t)
 	f.applied = 5
 	for _, c := range []struct {
@@ -318,9 +318,9 @@ func TestMayMakeRoom(t *testing.T) {
 	}
 }
 
-// TestAwaitRoom checks that a caller that needs free space waits for the checkpoint that frees the space, not for a
+// TestAwaitSpace checks that a caller that needs free space waits for the checkpoint that frees the space, not for a
 // checkpoint that is already in progress.
-func TestAwaitRoom(t *testing.T) {
+func TestAwaitSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.applied = 1
@@ -364,7 +364,7 @@ func TestRaftLogGetsASpare(t *testing.T) {
 	for index, free := uint64(1), int64(minLogSpace); free >= minLogSpace; index++ {
 		must(t, w.Append(nil, []*pb.Entry{{Index: &index, Term: proto.Uint64(1), Data: make([]byte, 500)}}, true))
 		w.AwaitSpace()
-		free, _ = w.Room()
+		free, _ = w.FreeSpace()
 	}
 	must(t, f.take(1))
 	if !w.AwaitSpace() {

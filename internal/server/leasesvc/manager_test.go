@@ -378,8 +378,8 @@ func TestMissingLeaseNeedsQuorum(t *testing.T) {
 	}
 }
 
-// TestAnswersToMembers checks that a member that cannot prove its leadership tells other members to look elsewhere.
-func TestAnswersToMembers(t *testing.T) {
+// TestResponsesToMembers checks that a member that cannot prove its leadership tells other members to look elsewhere.
+func TestResponsesToMembers(t *testing.T) {
 	f := newFake(t, 1)
 	defer f.Life.Stop()
 	for _, c := range []struct{ unproven, want error }{

@@ -34,21 +34,21 @@ func TestChangeWaits(t *testing.T) {
 	clk := fakeclock.New(time.Unix(1e9, 0))
 	for _, c := range []struct {
 		name string
-		end  func(client context.CancelFunc, life *lifecycle.Group, refuse func())
+		end  func(client context.CancelFunc, life *lifecycle.Group, reject func())
 		want error
 	}{
-		{"refused", func(_ context.CancelFunc, _ *lifecycle.Group, refuse func()) { refuse() }, errs.ErrUnhealthy},
+		{"refused", func(_ context.CancelFunc, _ *lifecycle.Group, reject func()) { reject() }, errs.ErrUnhealthy},
 		{"client", func(client context.CancelFunc, _ *lifecycle.Group, _ func()) { client() }, context.Canceled},
 		{"member", func(_ context.CancelFunc, life *lifecycle.Group, _ func()) { life.Stop() }, errs.ErrStopped},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			other, refused := busy{proposed: make(chan struct{})}, make(chan struct{})
+			other, rejected := busy{proposed: make(chan struct{})}, make(chan struct{})
 			m := New(Config{Member: other, Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop()})
 			check := func() error {
 				select {
-				case <-refused:
+				case <-rejected:
 					return errs.ErrUnhealthy
 				default:
 					return nil
@@ -60,7 +60,7 @@ func TestChangeWaits(t *testing.T) {
 				got <- err
 			}()
 			<-other.proposed
-			c.end(cancel, m.Life, func() { close(refused) })
+			c.end(cancel, m.Life, func() { close(rejected) })
 			for {
 				select {
 				case err := <-got:

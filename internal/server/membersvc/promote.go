@@ -99,6 +99,6 @@ func (m *Manager) checkLearner(ctx context.Context, id base.MemberID) error {
 
 // isResponse reports whether err is another member's response rather than a failure to reach it.
 func isResponse(err error) bool {
-	var refusal *errs.Error
-	return errors.As(err, &refusal)
+	var rejection *errs.Error
+	return errors.As(err, &rejection)
 }

@@ -110,11 +110,11 @@ type Manager struct {
 	rewriting chan struct{} // holds a token while rewriteOne runs
 	oldFiles  bool          // whether a checkpoint could delete old files; guarded by the rewriting token
 
-	used, live    atomic.Int64              // bytes of the segments, and of the needed records
-	free          atomic.Int64              // free bytes on the disk, updated by the look method
-	refusedWrites atomic.Pointer[time.Time] // when a rejected write was last logged
-	refusedDelete atomic.Int64              // the same for deletes, in ns
-	lookedAt      time.Time                 // when the look method last checked the disk; owned by the apply goroutine
+	used, live     atomic.Int64              // bytes of the segments, and of the needed records
+	free           atomic.Int64              // free bytes on the disk, updated by the look method
+	rejectedWrites atomic.Pointer[time.Time] // when a rejected write was last logged
+	rejectedDelete atomic.Int64              // the same for deletes, in ns
+	lookedAt       time.Time                 // when the look method last checked the disk; owned by the apply goroutine
 
 	mu     sync.Mutex
 	warned fullness
@@ -249,7 +249,7 @@ func (m *Manager) raiseAlarm(ctx context.Context) {
 // again. Deletes, compactions and reads continue, because space is reserved for them.
 func (m *Manager) freeSpace(ctx context.Context, err error) error {
 	tried := func() bool {
-		last := m.refusedWrites.Load()
+		last := m.rejectedWrites.Load()
 		return last != nil && m.Clock.Now().Sub(*last) < fullDiskPause
 	}
 	if tried() {
@@ -264,7 +264,7 @@ func (m *Manager) freeSpace(ctx context.Context, err error) error {
 	}
 	if !tried() {
 		now := m.Clock.Now()
-		m.refusedWrites.Store(&now)
+		m.rejectedWrites.Store(&now)
 		m.DiskFull()
 		m.Logger.Warn("refusing writes: the disk is full; free some space and writes go on by themselves", zap.Error(err))
 	}

@@ -127,9 +127,9 @@ func TestFullDisk(t *testing.T) {
 		log.MakeSpares()
 	}
 	check(nil, 3)
-	before, _ := m.Room()
+	before, _ := m.FreeSpace()
 	m.Measure()
-	if after, _ := m.Room(); after <= before {
+	if after, _ := m.FreeSpace(); after <= before {
 		t.Errorf("Room = %d after space was freed, want more than %d", after, before)
 	}
 }

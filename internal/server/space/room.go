@@ -61,11 +61,11 @@ func (m *Manager) measureDisk() {
 	}
 }
 
-// Room returns how many bytes the entries in progress may use. Because weights are estimates, this is half of
+// FreeSpace returns how many bytes the entries in progress may use. Because weights are estimates, this is half of
 // the space that the revision log is sure to have. The plenty result is true if there is more space than the
 // entries could need.
-func (m *Manager) Room() (bytes int64, plenty bool) {
-	bytes, full := m.Member.Log().Room()
+func (m *Manager) FreeSpace() (bytes int64, plenty bool) {
+	bytes, full := m.Member.Log().FreeSpace()
 	free := m.free.Load()
 	switch {
 	case full:
@@ -107,7 +107,7 @@ func (m *Manager) tombstones(ranges ...base.KeyRange) (keys int64) {
 
 // DeletesFit returns errs.ErrNoSpace if the tombstones for the ranges do not fit on the disk.
 func (m *Manager) DeletesFit(ranges ...base.KeyRange) error {
-	capacity, plenty := m.Room()
+	capacity, plenty := m.FreeSpace()
 	if plenty || len(ranges) == 0 || len(ranges) == 1 && ranges[0].IsSingle() {
 		return nil
 	}
@@ -115,8 +115,8 @@ func (m *Manager) DeletesFit(ranges ...base.KeyRange) error {
 	if keys <= 1 || keys*tombstoneBytes <= capacity {
 		return nil
 	}
-	now, last := m.Clock.Now().UnixNano(), m.refusedDelete.Load()
-	if now-last < int64(fullDiskPause) || !m.refusedDelete.CompareAndSwap(last, now) {
+	now, last := m.Clock.Now().UnixNano(), m.rejectedDelete.Load()
+	if now-last < int64(fullDiskPause) || !m.rejectedDelete.CompareAndSwap(last, now) {
 		return errs.ErrNoSpace
 	}
 	m.Logger.Warn(
@@ -130,7 +130,7 @@ func (m *Manager) DeletesFit(ranges ...base.KeyRange) error {
 
 // TxnFits is DeletesFit for a transaction.
 func (m *Manager) TxnFits(r *wire.TxnRequest) error {
-	if _, plenty := m.Room(); plenty {
+	if _, plenty := m.FreeSpace(); plenty {
 		return nil
 	}
 	return m.DeletesFit(state.DeletedBy(r)...)

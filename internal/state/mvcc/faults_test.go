@@ -144,7 +144,7 @@ func TestFailedAppend(t *testing.T) {
 	}
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRejects(t *testing.T) {
 	m := newMember(t)
 	for name, p := range map[string]Position{
 		"revision 0":       {CompactRev: NeverCompacted, Scheduled: NeverCompacted},

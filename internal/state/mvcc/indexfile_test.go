@@ -21,7 +21,7 @@ import (
 )
 
 // logs counts the log lines about the index file.
-type logs struct{ loaded, refused int }
+type logs struct{ loaded, rejected int }
 
 func (l *logs) logger() *zap.Logger {
 	return zap.New(zapcore.NewNopCore()).WithOptions(zap.WrapCore(func(zapcore.Core) zapcore.Core {
@@ -36,7 +36,7 @@ func (l *logs) logger() *zap.Logger {
 				case strings.HasPrefix(e.Message, "loaded the index file"):
 					l.loaded++
 				case strings.HasPrefix(e.Message, "the index file cannot be used"):
-					l.refused++
+					l.rejected++
 				}
 				return nil
 			},
@@ -98,8 +98,8 @@ func TestIndexFile(t *testing.T) {
 		if got := dumpIndex(m.tree); got != want {
 			t.Fatalf("seed %d: from the file:\n%s\nwant\n%s", seed, got, want)
 		}
-		if l.loaded != 1 || l.refused != 0 {
-			t.Fatalf("seed %d: loaded %d times, refused %d times", seed, l.loaded, l.refused)
+		if l.loaded != 1 || l.rejected != 0 {
+			t.Fatalf("seed %d: loaded %d times, refused %d times", seed, l.loaded, l.rejected)
 		}
 		churn(m, rnd, 100, keys) // the loaded index can be changed
 		must(t, m.Compact(m.Revision()))
@@ -175,8 +175,8 @@ func TestIndexFileInBlocks(t *testing.T) {
 	}
 }
 
-// TestIndexFileRefused checks that a file that does not match the checkpoint is ignored and deleted.
-func TestIndexFileRefused(t *testing.T) {
+// TestIndexFileRejected checks that a file that does not match the checkpoint is ignored and deleted.
+func TestIndexFileRejected(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		play func(m *member, rnd *rand.Rand) checkpoint
@@ -230,23 +230,23 @@ func TestIndexFileRefused(t *testing.T) {
 			churn(m, rnd, 400, 100)
 			m.restart(c.play(m, rnd))
 			got := dumpIndex(m.tree)
-			if l.loaded != 0 || l.refused != 1 {
-				t.Fatalf("loaded %d times, refused %d times", l.loaded, l.refused)
+			if l.loaded != 0 || l.rejected != 1 {
+				t.Fatalf("loaded %d times, refused %d times", l.loaded, l.rejected)
 			}
 			m.reopen()
 			if again := dumpIndex(
 				m.tree,
-			); l.loaded != 0 || l.refused != 1 ||
+			); l.loaded != 0 || l.rejected != 1 ||
 				m.CompactionPending() == (again == got) && again != got {
-				t.Fatalf("afterwards loaded %d times, refused %d times", l.loaded, l.refused)
+				t.Fatalf("afterwards loaded %d times, refused %d times", l.loaded, l.rejected)
 			}
 		})
 	}
 }
 
-// refusing returns the content of a member's index file, and a function that checks that a
+// rejecting returns the content of a member's index file, and a function that checks that a
 // damaged copy is rejected and the index is built from the log.
-func refusing(m *member) (whole []byte, try func(b []byte, what string)) {
+func rejecting(m *member) (whole []byte, try func(b []byte, what string)) {
 	t := m.t
 	m.writeImage(m.imageOf())
 	want := dumpIndex(m.tree)
@@ -264,8 +264,8 @@ func refusing(m *member) (whole []byte, try func(b []byte, what string)) {
 			t.Fatalf("%s: %v", what, err)
 		}
 		defer s.Close()
-		if l.loaded != 0 || l.refused != 1 || dumpIndex(s.tree) != want {
-			t.Fatalf("%s: loaded %d times, refused %d times", what, l.loaded, l.refused)
+		if l.loaded != 0 || l.rejected != 1 || dumpIndex(s.tree) != want {
+			t.Fatalf("%s: loaded %d times, refused %d times", what, l.loaded, l.rejected)
 		}
 	}
 }
@@ -275,7 +275,7 @@ func TestDamagedIndexFile(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	m := newMember(t)
 	churn(m, rnd, 60, 30)
-	whole, try := refusing(m)
+	whole, try := rejecting(m)
 	for at := range whole {
 		b := slices.Clone(whole)
 		b[at] ^= 1 << rnd.IntN(8)
@@ -303,7 +303,7 @@ func TestDamagedIndexBlocks(t *testing.T) {
 		must(t, tx.Put(key, []byte("v"), base.LeaseID(i%3)))
 		tx.End()
 	}
-	whole, try := refusing(m)
+	whole, try := rejecting(m)
 	x, err := openIndexFile(m.opts.FS, m.indexFile())
 	must(t, err)
 	blocks := x.blocks

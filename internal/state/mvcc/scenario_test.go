@@ -237,7 +237,7 @@ func atoi(s string) int64 {
 	return n
 }
 
-func TestRangeRefusesUnknownSort(t *testing.T) {
+func TestRangeRejectsUnknownSort(t *testing.T) {
 	m := newMember(t)
 	m.put("a", "1")
 	m.put("b", "1")

@@ -81,8 +81,8 @@ func TestImport(t *testing.T) {
 	}
 }
 
-// TestImportRefusals checks that a failed import leaves no files.
-func TestImportRefusals(t *testing.T) {
+// TestImportRejections checks that a failed import leaves no files.
+func TestImportRejections(t *testing.T) {
 	n := newNode(t)
 	n.write(3, 20, 40)
 	for what, e := range map[string]Edit{

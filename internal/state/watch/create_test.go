@@ -7,7 +7,7 @@ import (
 	"keelson/internal/base"
 )
 
-func TestCreateAnswers(t *testing.T) {
+func TestCreateResponses(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		for i := range 9 {
 			h.write(put("k", fmt.Sprint(i))) // revisions 2 to 10
@@ -61,7 +61,7 @@ func TestCreateAnswers(t *testing.T) {
 			}
 		}
 		h.t = t
-		s.Refuse("rpc error: code = PermissionDenied desc = etcdserver: permission denied")
+		s.Reject("rpc error: code = PermissionDenied desc = etcdserver: permission denied")
 		h.expect(
 			s,
 			`-1@10: created canceled reason="rpc error: code = PermissionDenied desc = etcdserver: permission denied"`,
@@ -142,7 +142,7 @@ func TestCreateOnClosed(t *testing.T) {
 		s.Close()
 		s.Create(CreateRequest{KeyRange: single("k")})
 		s.Cancel(0)
-		s.Refuse("no")
+		s.Reject("no")
 		s.Progress()
 		if _, err := nextNow(s); err != ErrClosed {
 			t.Errorf("Next on a closed stream: %v", err)
@@ -160,8 +160,8 @@ func TestCreateOnClosed(t *testing.T) {
 	})
 }
 
-// TestAnswersAreBounded checks that requests wait while the client does not read their responses.
-func TestAnswersAreBounded(t *testing.T) {
+// TestResponsesAreBounded checks that requests wait while the client does not read their responses.
+func TestResponsesAreBounded(t *testing.T) {
 	inBubble(t, Config{MaxControlResponses: 4}, func(h *harness) {
 		s := h.hub.NewStream(nil)
 		made := make(chan int, 100)
@@ -183,7 +183,7 @@ func TestAnswersAreBounded(t *testing.T) {
 		// Closing unblocks a waiting request.
 		go func() {
 			for range 20 {
-				s.Refuse("no")
+				s.Reject("no")
 			}
 		}()
 		h.settle()
@@ -200,7 +200,7 @@ func TestAfterClose(t *testing.T) {
 		h.hub.Close()
 		h.store.closed = true
 		s.Progress()
-		s.Refuse("no permission")
+		s.Reject("no permission")
 		s.Create(CreateRequest{KeyRange: single("y")})
 		s.Cancel(0)
 	})

@@ -25,7 +25,7 @@
 //
 // # Out of scope
 //
-// The caller checks permissions before Create, and calls Refuse if they are missing. It also adds the
+// The caller checks permissions before Create, and calls Reject if they are missing. It also adds the
 // member ID and term to response headers, and encodes the response around the events.
 //
 // # States of a watcher

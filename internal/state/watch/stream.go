@@ -33,7 +33,7 @@ type CreateRequest struct {
 }
 
 // Stream is the server side of one gRPC Watch stream: its watchers and the queue of responses. One
-// goroutine at a time calls Create, Refuse, Cancel and Progress, in the order of the requests. One
+// goroutine at a time calls Create, Reject, Cancel and Progress, in the order of the requests. One
 // goroutine at a time takes responses, with Next, or with Take if the stream has a ReadyList. Close
 // may be called from any goroutine.
 type Stream struct {
@@ -256,8 +256,8 @@ func rejected(reason string, revision int64) Response {
 	return Response{WatchID: noWatchID, Created: true, Canceled: true, CancelReason: reason, HeaderRevision: revision}
 }
 
-// Refuse queues the response to a create request that the caller has rejected for lack of permission.
-func (s *Stream) Refuse(reason string) {
+// Reject queues the response to a create request that the caller has rejected for lack of permission.
+func (s *Stream) Reject(reason string) {
 	s.waitForCapacity()
 	s.hub.mu.Lock()
 	defer s.hub.unlock()

@@ -134,7 +134,7 @@ func randomStep(h *harness, rng *rand.Rand, streams ...*Stream) {
 		h.compact(now - 2)
 	case k == 6:
 		for _, s := range streams {
-			s.Refuse("no")
+			s.Reject("no")
 		}
 	default:
 		h.writeTogether(1+rng.IntN(4), func(i int) []change {

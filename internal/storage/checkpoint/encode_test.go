@@ -73,7 +73,7 @@ func TestFormatIsFixed(t *testing.T) {
 	}
 }
 
-func TestEncodeRefusesBadNames(t *testing.T) {
+func TestEncodeRejectsBadNames(t *testing.T) {
 	for _, sections := range [][]Section{
 		{{Name: ""}},
 		{{Name: "state"}},
@@ -118,9 +118,9 @@ func TestDecodeFindsEveryDamage(t *testing.T) {
 	}
 }
 
-// TestDecodeRefusesAMixture mixes the parts of two valid files of the same form. Each part has
+// TestDecodeRejectsAMixture mixes the parts of two valid files of the same form. Each part has
 // a valid checksum, but the trailer must not match.
-func TestDecodeRefusesAMixture(t *testing.T) {
+func TestDecodeRejectsAMixture(t *testing.T) {
 	one, two := sample(1), sample(2)
 	two.Log = bytes.Repeat([]byte("MANIFEST"), 100)
 	two.Sections[0].Data = []byte("SOME LEASES")
@@ -192,7 +192,7 @@ func TestDecodeTrustsNoLength(t *testing.T) {
 	}
 }
 
-func TestDecodeRefusesOtherVersions(t *testing.T) {
+func TestDecodeRejectsOtherVersions(t *testing.T) {
 	for _, at := range []int{8, 12} {
 		b := mustEncode(t, sample(9))
 		b[at] = 2

@@ -141,7 +141,7 @@ func TestLoadNamesAllWhenNoneIsGood(t *testing.T) {
 	}
 }
 
-func TestLoadRefusesAWrongName(t *testing.T) {
+func TestLoadRejectsAWrongName(t *testing.T) {
 	m := newDisk(t)
 	mustWrite(t, m, 1)
 	must(t, m.Rename(dir+"/"+FileName(1), dir+"/"+FileName(2)))

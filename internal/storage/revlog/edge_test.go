@@ -233,7 +233,7 @@ func TestConcurrentReaders(t *testing.T) {
 	})
 }
 
-func TestSyncToRefusesForeignManifests(t *testing.T) {
+func TestSyncToRejectsForeignManifests(t *testing.T) {
 	m := newModel(t, mustCreate(t, smallOptions(memfs.NewMem())), 17)
 	m.write(1, 100)
 	man := m.log.Publish().manifest(9, nil)

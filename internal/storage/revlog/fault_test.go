@@ -273,8 +273,8 @@ func TestReclaimThatCannotSyncIsFinal(t *testing.T) {
 	}
 }
 
-// TestUnknownVersionsAreRefused opens files of a later release.
-func TestUnknownVersionsAreRefused(t *testing.T) {
+// TestUnknownVersionsAreRejected opens files of a later release.
+func TestUnknownVersionsAreRejected(t *testing.T) {
 	header := appendHeader(nil, 5, 0)
 	if why := checkHeader(header, 5); why != "" {
 		t.Fatal(why)

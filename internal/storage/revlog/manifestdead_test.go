@@ -105,7 +105,7 @@ func TestDeadFormsOfAnyPattern(t *testing.T) {
 	}
 }
 
-func TestDeadRefusesMalformed(t *testing.T) {
+func TestDeadRejectsMalformed(t *testing.T) {
 	for what, b := range map[string][]byte{
 		"nothing":                   {},
 		"more than there are":       {21},

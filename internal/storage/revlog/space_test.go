@@ -24,7 +24,7 @@ func TestSegmentsGrowWithTheLog(t *testing.T) {
 	for m.log.Stats().Bytes < 1<<20 {
 		m.write(1, 500)
 		st := m.log.Stats()
-		ahead, _ := m.log.Room()
+		ahead, _ := m.log.FreeSpace()
 		if ahead > max(3*st.Bytes/sizeShare, 3*opts.FirstBytes) {
 			t.Fatalf("%d bytes are preallocated for a log of %d", ahead, st.Bytes)
 		}

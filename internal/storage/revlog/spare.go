@@ -63,10 +63,10 @@ func (l *Log) SpaceOK() error {
 	return l.makeSparesLocked()
 }
 
-// Room returns how many bytes Append can write even if the disk is full: the rest of the
+// FreeSpace returns how many bytes Append can write even if the disk is full: the rest of the
 // active segment at the last Publish, and the spares. The second result reports whether creating a
 // spare failed.
-func (l *Log) Room() (bytes int64, full bool) {
+func (l *Log) FreeSpace() (bytes int64, full bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	bytes = l.reported.free.Load()

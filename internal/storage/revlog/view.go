@@ -31,7 +31,7 @@ func (l *Log) Publish() *View {
 	return v
 }
 
-// report updates the sizes of the active segment for Stats and Room.
+// report updates the sizes of the active segment for Stats and FreeSpace.
 func (l *Log) report() {
 	l.reported.bytes.Store(l.app.end())
 	l.reported.records.Store(int64(len(l.app.tab.pos)))

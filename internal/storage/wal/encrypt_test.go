@@ -55,7 +55,7 @@ func TestWithKeys(t *testing.T) {
 		"StateNewerThanTheLogReplacesIt":    TestStateNewerThanTheLogReplacesIt,
 		"Origin":                            TestOrigin,
 		"FullDiskIsSeenOneSegmentAhead":     TestFullDiskIsSeenOneSegmentAhead,
-		"Room":                              TestRoom,
+		"FreeSpace":                         TestFreeSpace,
 		"BatchLargerThanASegment":           TestBatchLargerThanASegment,
 		"StorageFaultIsFinal":               TestStorageFaultIsFinal,
 		"LogGrowsWithoutASpare":             TestLogGrowsWithoutASpare,
@@ -276,9 +276,9 @@ func TestKeysChangeWhileWriting(t *testing.T) {
 	}
 }
 
-// TestNoRoomForTheNextKey checks that on a full disk an encrypted segment stays in use under the old key,
+// TestNoSpaceForTheNextKey checks that on a full disk an encrypted segment stays in use under the old key,
 // but a plaintext segment does not stay in use.
-func TestNoRoomForTheNextKey(t *testing.T) {
+func TestNoSpaceForTheNextKey(t *testing.T) {
 	for _, c := range []struct{ before, after uint32 }{{1, 2}, {1, 0}, {0, 1}} {
 		disk := newDisk(t)
 		opts := testOptions(disk)

@@ -56,7 +56,7 @@ func TestPayloadsAreProtobuf(t *testing.T) {
 	}
 }
 
-func TestBadPayloadsAreRefused(t *testing.T) {
+func TestBadPayloadsAreRejected(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"empty": {}, "no index": {0x10, 1}, "no term": {0x18, 1}, "torn": {0x10, 1, 0x18, 1, 0x22, 9, 1},
 		"future type": {0x08, 3, 0x10, 1, 0x18, 1, 0x22, 1, 1}, "hard state": hardState{1, 2, 3}.append(nil),

@@ -114,9 +114,9 @@ func TestSpaceIsKnownOnlyWhenTheSpareIsMade(t *testing.T) {
 	}
 }
 
-// TestRoom checks that the bytes that Room reports fit even on a full disk, and that deleting
+// TestFreeSpace checks that the bytes that FreeSpace reports fit even on a full disk, and that deleting
 // released segments frees space.
-func TestRoom(t *testing.T) {
+func TestFreeSpace(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
 	opts.SegmentBytes = 32 << 10
@@ -124,14 +124,14 @@ func TestRoom(t *testing.T) {
 	if !w.AwaitSpace() {
 		t.Fatal("no next segment on an empty disk")
 	}
-	if bytes, ahead := w.Room(); !ahead || bytes < opts.SegmentBytes || bytes > 2*opts.SegmentBytes {
+	if bytes, ahead := w.FreeSpace(); !ahead || bytes < opts.SegmentBytes || bytes > 2*opts.SegmentBytes {
 		t.Fatalf("Room = %d, %v; want between one and two segments, true", bytes, ahead)
 	}
 	disk.SetQuota(disk.UsedBytes())
 	last := base.Index(0)
 	for {
 		w.AwaitSpace()
-		if bytes, _ := w.Room(); bytes < 1100 {
+		if bytes, _ := w.FreeSpace(); bytes < 1100 {
 			break
 		}
 		must(t, w.Append(state(1, 1, uint64(last)), entriesOf(last+1, last+1, 1, 1000), true))
@@ -201,9 +201,9 @@ func TestSameSnapshotAgain(t *testing.T) {
 	must(t, w.Append(nil, entriesOf(1, 3, 1, 10), true))
 	must(t, w.SaveSnapshot(2, 1, voters(1)))
 	w.AwaitSpace() // otherwise it grows meanwhile
-	before, _ := w.Room()
+	before, _ := w.FreeSpace()
 	must(t, w.SaveSnapshot(2, 1, voters(1)))
-	if after, _ := w.Room(); after != before {
+	if after, _ := w.FreeSpace(); after != before {
 		t.Fatalf("Room = %d after repeating a snapshot, want %d", after, before)
 	}
 	must(t, w.SaveSnapshot(3, 1, voters(1)))

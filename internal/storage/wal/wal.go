@@ -110,11 +110,11 @@ func (w *WAL) SpaceOK() error {
 	return w.spare.check()
 }
 
-// Room returns how many bytes Append can write even if the disk is full: the rest
+// FreeSpace returns how many bytes Append can write even if the disk is full: the rest
 // of the current segment, plus the next segment if that is ready. Some of the space is reserved for
 // hard states and snapshot records. The second result reports whether the next segment is ready; a batch
-// larger than both segments may then still fit, because a segment can grow. Room never waits.
-func (w *WAL) Room() (bytes int64, ahead bool) {
+// larger than both segments may then still fit, because a segment can grow. FreeSpace never waits.
+func (w *WAL) FreeSpace() (bytes int64, ahead bool) {
 	bytes = w.left.Load() - w.opts.FirstBytes/reserveShare
 	next, ahead := w.spare.ready()
 	if ahead {

@@ -109,7 +109,7 @@ func TestLaterEntryOverridesEarlierOnes(t *testing.T) {
 	wantEntries(t, r.Entries, append(entriesOf(12, 12, 3, 40), entriesOf(13, 14, 3, 1)...))
 }
 
-func TestBatchThatDoesNotContinueTheLogIsRefused(t *testing.T) {
+func TestBatchThatDoesNotContinueTheLogIsRejected(t *testing.T) {
 	opts := testOptions(newDisk(t))
 	w := mustCreate(t, opts)
 	must(t, w.Append(nil, entriesOf(1, 3, 1, 10), true))
@@ -329,7 +329,7 @@ func TestCreateInRootOfDisk(t *testing.T) {
 	}
 }
 
-func TestCreateRefusesWhatIsThere(t *testing.T) {
+func TestCreateRejectsWhatIsThere(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
 	must(t, disk.MkdirAll(testDir))
@@ -349,7 +349,7 @@ func TestCreateRefusesWhatIsThere(t *testing.T) {
 	}
 }
 
-func TestSecondUserIsRefused(t *testing.T) {
+func TestSecondUserIsRejected(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
 	w := mustCreate(t, opts)
@@ -391,7 +391,7 @@ func TestMissingSegmentIsNamed(t *testing.T) {
 	}
 }
 
-func TestClosedLogRefuses(t *testing.T) {
+func TestClosedLogRejects(t *testing.T) {
 	w := mustCreate(t, testOptions(newDisk(t)))
 	must(t, w.Append(nil, entriesOf(1, 2, 1, 10), true))
 	must(t, w.Close())

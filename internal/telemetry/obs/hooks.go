@@ -186,8 +186,8 @@ func (h ServerHooks) AuthRevision(revision uint64) { h.m.Server.AuthRevision.Set
 // QuotaWarning sets the percentage of the space quota that triggered the last warning.
 func (h ServerHooks) QuotaWarning(percent int) { h.m.Server.QuotaWarning.Set(float64(percent)) }
 
-// HealthAnswered counts a response to /health.
-func (m *Metrics) HealthAnswered(healthy bool) {
+// HealthReported counts a response to /health.
+func (m *Metrics) HealthReported(healthy bool) {
 	if healthy {
 		m.Server.HealthSuccess.Inc()
 	} else {

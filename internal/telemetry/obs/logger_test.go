@@ -101,7 +101,7 @@ func TestSampling(t *testing.T) {
 	}
 }
 
-func TestLoggerRefusals(t *testing.T) {
+func TestLoggerRejections(t *testing.T) {
 	for _, change := range []func(*LogOptions){
 		func(o *LogOptions) { o.Level = "loud" },
 		func(o *LogOptions) { o.Format = "xml" },

@@ -17,7 +17,7 @@ import (
 
 // TracedCall holds the span of one RPC and the spans of its requests. A request's span ends when the
 // response is sent, and a watcher's span ends when the watcher is canceled. Any remaining spans end
-// with the RPC. Request and Answer may be called concurrently.
+// with the RPC. Request and Response may be called concurrently.
 type TracedCall struct {
 	t      *Tracing
 	ctx    context.Context // carries the span of the call
@@ -76,16 +76,16 @@ func (c *TracedCall) Request(req any) {
 	}
 }
 
-// Answer inspects an encoded message that is about to be sent. The message is either the response to
+// Response inspects an encoded message that is about to be sent. The message is either the response to
 // the oldest waiting request or a notification for a watcher.
-func (c *TracedCall) Answer(message []byte) {
+func (c *TracedCall) Response(message []byte) {
 	if !c.sampled {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.method == methodWatch {
-		c.watchAnsweredLocked(message)
+		c.watchResponseLocked(message)
 		return
 	}
 	span := c.oldestLocked()
@@ -98,7 +98,7 @@ func (c *TracedCall) Answer(message []byte) {
 	span.End()
 }
 
-func (c *TracedCall) watchAnsweredLocked(message []byte) {
+func (c *TracedCall) watchResponseLocked(message []byte) {
 	created, canceled := number(message, watchCreated) != 0, number(message, watchCanceled) != 0
 	id := int64(number(message, watchID))
 	switch {

@@ -99,7 +99,7 @@ func made(tr *Tracing, ctx context.Context, method string, req any, response []b
 	c := tr.Begin(ctx, method)
 	c.Request(req)
 	if err == nil {
-		c.Answer(response)
+		c.Response(response)
 	}
 	c.End(err)
 }
@@ -206,13 +206,13 @@ func TestSpansOfStreams(t *testing.T) {
 		{WatchID: 2, Created: true},
 		{WatchID: 0, Canceled: true},
 	} {
-		watches.Answer(m.AppendBody(nil))
+		watches.Response(m.AppendBody(nil))
 	}
 	watches.End(context.Canceled)
 	watches.Request(&wire.WatchCreateRequest{Key: []byte("late")})
 	leases := tr.Begin(callContext(), "/etcdserverpb.Lease/LeaseKeepAlive")
 	leases.Request(&wire.LeaseKeepAliveRequest{ID: 4})
-	leases.Answer(wire.AppendLeaseKeepAliveResponse(nil, wire.ResponseHeader{}, 4, 5))
+	leases.Response(wire.AppendLeaseKeepAliveResponse(nil, wire.ResponseHeader{}, 4, 5))
 	leases.Request(&wire.LeaseKeepAliveRequest{ID: 5}) // never answered
 	leases.End(errors.New("lost"))
 	made(tr, callContext(), "/etcdserverpb.KV/RangeStream", &wire.RangeRequest{Key: []byte("k")}, nil, nil)

@@ -41,7 +41,7 @@ func FuzzLabels(f *testing.F) {
 			tally.Add([]byte(key), usage.Sizes{Live: 1, Versions: 1})
 		}
 		var counted keelsonv1.UsageResponse
-		tally.Answer(&counted)
+		tally.Fill(&counted)
 		counted.Groups = append(counted.Groups, &keelsonv1.UsageGroup{Name: text})
 		m.CollectUsage(func() *keelsonv1.UsageResponse { return &counted }, true)
 		m.GRPC.ClientRequest("unary", text)

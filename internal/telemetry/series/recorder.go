@@ -144,8 +144,8 @@ func (r *Recorder) noteEventsLocked(a, b *Sample) {
 	r.events = slices.Delete(r.events, 0, max(len(r.events)-maxEvents, 0))
 }
 
-// Answer returns the response to q, without the member's ID. The events in the response are read-only.
-func (r *Recorder) Answer(q *keelsonv1.SeriesRequest) *keelsonv1.SeriesResponse {
+// Query returns the response to q, without the member's ID. The events in the response are read-only.
+func (r *Recorder) Query(q *keelsonv1.SeriesRequest) *keelsonv1.SeriesResponse {
 	var wanted []int
 	for i, name := range names {
 		if len(q.Names) == 0 || slices.Contains(q.Names, name) {

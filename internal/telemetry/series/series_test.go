@@ -41,7 +41,7 @@ func TestWindowsAreBounded(t *testing.T) {
 		r.Add(&Sample{Time: start.Add(time.Duration(i) * Step), Puts: float64(50 * i), Leader: base.MemberID(i)})
 	}
 	for step, length := range map[int64]int{0: 720, 60_000: 1440} {
-		a := r.Answer(&keelsonv1.SeriesRequest{Names: []string{"puts", "unknown"}, StepMs: step})
+		a := r.Query(&keelsonv1.SeriesRequest{Names: []string{"puts", "unknown"}, StepMs: step})
 		if len(a.Series) != 1 || len(a.Series[0].Values) != length || a.Series[0].Values[7] != 10 ||
 			len(a.Events) != maxEvents {
 			t.Errorf("step %d: got %.300v, want one series of %d values with 10 at index 7, and %d events",
@@ -64,7 +64,7 @@ func TestIrregularSamples(t *testing.T) {
 		for i, ms := range c.ms {
 			r.Add(&Sample{Time: start.Add(time.Duration(ms) * time.Millisecond), Keys: float64(i)})
 		}
-		if got := fmt.Sprint(r.Answer(&keelsonv1.SeriesRequest{Names: []string{"keys"}}).Series[0].Values); got != c.want {
+		if got := fmt.Sprint(r.Query(&keelsonv1.SeriesRequest{Names: []string{"keys"}}).Series[0].Values); got != c.want {
 			t.Errorf("%s: values = %s, want %s", name, got, c.want)
 		}
 	}
@@ -80,7 +80,7 @@ func TestEvents(t *testing.T) {
 		r.Add(s)
 	}
 	got := ""
-	for _, e := range r.Answer(&keelsonv1.SeriesRequest{}).Events {
+	for _, e := range r.Query(&keelsonv1.SeriesRequest{}).Events {
 		got += fmt.Sprintf("%v %d%s, ", e.Kind, e.MemberId, e.Alarm)
 	}
 	if want := "LEADER 2, DISCONNECTED 2, DISCONNECTED 3, LEADER 0, ALARM_RAISED 0NOSPACE, CONNECTED 2, LEADER 1, ALARM_DISARMED 0NOSPACE, "; got != want {

@@ -15,10 +15,10 @@ type SlowCall struct {
 	Keys                        int64 // keys returned or changed, or the number of operations in a transaction
 	Writes                      bool  // whether the request goes through the raft log
 
-	Arrived  time.Time
-	Agreed   time.Time // when the wait for raft ended; equal to Arrived if the request did not wait
-	Answered time.Time // when the response was ready
-	Sent     time.Time // later than Answered only if the response is generated while it is being sent
+	Arrived   time.Time
+	Agreed    time.Time // when the wait for raft ended; equal to Arrived if the request did not wait
+	Responded time.Time // when the response was ready
+	Sent      time.Time // later than Responded only if the response is generated while it is being sent
 }
 
 // slowLog records slow requests and long syncs. It has its own lock, so that applying and syncing never wait
@@ -41,12 +41,12 @@ func (c *Conn) Slow(s SlowCall) {
 	call := &keelsonv1.SlowCall{
 		UnixMs: s.Arrived.UnixMilli(), Client: c.identity().name, Request: s.Request,
 		RequestBytes: int64(s.RequestBytes), ResponseBytes: int64(s.ResponseBytes), Keys: s.Keys,
-		TookUs: s.Sent.Sub(s.Arrived).Microseconds(), SendingUs: s.Sent.Sub(s.Answered).Microseconds(),
+		TookUs: s.Sent.Sub(s.Arrived).Microseconds(), SendingUs: s.Sent.Sub(s.Responded).Microseconds(),
 	}
 	log := &c.meter.slow
 	log.mu.Lock()
 	defer log.mu.Unlock()
-	if work := s.Answered.Sub(s.Agreed).Microseconds(); s.Writes {
+	if work := s.Responded.Sub(s.Agreed).Microseconds(); s.Writes {
 		call.ApplyingUs, call.SyncingUs = work, log.syncingLocked(period{s.Arrived, s.Agreed}).Microseconds()
 	} else {
 		call.ReadingUs = work

@@ -129,8 +129,8 @@ func bySizeDescending(a, b *keelsonv1.UsageGroup) int {
 	return strings.Compare(a.Name, b.Name)
 }
 
-// Answer fills in the groups and the total of a response. The Tally must not be used afterwards.
-func (t *Tally) Answer(to *keelsonv1.UsageResponse) {
+// Fill fills in the groups and the total of a response. The Tally must not be used afterwards.
+func (t *Tally) Fill(to *keelsonv1.UsageResponse) {
 	to.Total = &t.total
 	if t.largest > 0 {
 		slices.SortFunc(t.keys, bySizeDescending)

@@ -17,7 +17,7 @@ func groupsOf(r *keelsonv1.UsageRequest, keys ...string) string {
 		t.Add([]byte(key), Sizes{Live: 1, Versions: 1})
 	}
 	var a keelsonv1.UsageResponse
-	t.Answer(&a)
+	t.Fill(&a)
 	found := map[string]int64{}
 	for _, g := range a.Groups {
 		found[g.Name] = g.Keys
@@ -93,7 +93,7 @@ func TestBounds(t *testing.T) {
 		}
 	}
 	var a keelsonv1.UsageResponse
-	tally.Answer(&a)
+	tally.Fill(&a)
 	sum, keys := int64(0), int64(0)
 	for _, g := range a.Groups {
 		sum, keys = sum+g.LiveBytes, keys+g.Keys
@@ -117,7 +117,7 @@ func TestLargestKeys(t *testing.T) {
 		}
 	}
 	var a keelsonv1.UsageResponse
-	tally.Answer(&a)
+	tally.Fill(&a)
 	if len(a.Groups) != 3 || a.Groups[0].LiveBytes != 999 || a.Groups[1].LiveBytes != 998 ||
 		a.Groups[2].LiveBytes != 997 ||
 		a.Groups[0].Name != "0857" ||

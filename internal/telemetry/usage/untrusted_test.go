@@ -26,7 +26,7 @@ func FuzzTally(f *testing.F) {
 			tally := New(r)
 			tally.Add(key, Sizes{Live: 1, Versions: 1})
 			var got keelsonv1.UsageResponse
-			tally.Answer(&got)
+			tally.Fill(&got)
 			if len(got.Groups) != 1 || !safetext.IsPrintable(got.Groups[0].Name) {
 				t.Errorf("key %q, request %v: got %v, want one group with a printable name", key, r, got.Groups)
 			}

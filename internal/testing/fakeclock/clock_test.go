@@ -130,7 +130,7 @@ func TestFakeSetBackFiresNothing(t *testing.T) {
 	wantFired(t, tm.C(), epoch().Add(time.Second))
 }
 
-func TestFakeTickerRefusesBadInterval(t *testing.T) {
+func TestFakeTickerRejectsBadInterval(t *testing.T) {
 	defer func() {
 		if recover() == nil {
 			t.Fatal("creating a ticker without an interval did not panic")

@@ -110,7 +110,7 @@ func (v Verdict) Summary(r *Record) string {
 	outcome := func(o string) int { return r.count(func(op *Operation) bool { return op.Outcome == o }) }
 	responses := 0
 	for _, s := range r.Watches {
-		responses += len(s.Answers)
+		responses += len(s.Responses)
 	}
 	porcupine := "linearizable"
 	if v.Undecided {
@@ -127,7 +127,7 @@ func (v Verdict) Summary(r *Record) string {
 		r.Network,
 		outcome(OK),
 		outcome(Unknown),
-		outcome(Refused),
+		outcome(Rejected),
 		r.FinalRev,
 		len(r.Watches),
 		responses,

@@ -31,7 +31,7 @@ func checkLeases(r *Record) []string {
 			secondsLeft := (until - op.Return) / int64(time.Second)
 			switch {
 			case until <= op.Return:
-			case op.Kind == KeepAlive && op.Outcome == Refused:
+			case op.Kind == KeepAlive && op.Outcome == Rejected:
 				bad("lease %x: keepalive refused at %s, but the %s answered at %s keeps it until %s", lease,
 					at(op.Return), by.Kind, at(by.Return), at(until))
 			case op.Kind == TimeToLive && op.Outcome == OK && op.TTL < secondsLeft:
@@ -101,7 +101,7 @@ func newSightings(r *Record) sightings {
 		}
 	}
 	for _, s := range r.Watches {
-		for _, a := range s.Answers {
+		for _, a := range s.Responses {
 			for _, e := range a.Events {
 				all = append(all, sighting{e.Pair.Mod, a.At})
 			}

@@ -41,7 +41,7 @@ func (l *ledger) Operation(op *Operation) {
 	switch {
 	case op.Kind == Grant || op.Kind == KeepAlive || op.Kind == Revoke || op.Kind == TimeToLive:
 	case op.Outcome == OK:
-		l.answered(op)
+		l.checkResponse(op)
 	default:
 		l.open(op)
 	}
@@ -57,8 +57,8 @@ func wrote(op *Operation) bool {
 	return false
 }
 
-// answered checks an operation with a response.
-func (l *ledger) answered(op *Operation) {
+// checkResponse checks an operation with a response.
+func (l *ledger) checkResponse(op *Operation) {
 	if op.Revision > l.last {
 		l.problem(op, "revision %d is beyond the last one, %d", op.Revision, l.last)
 		return
@@ -156,7 +156,7 @@ func (l *ledger) open(op *Operation) {
 		}
 		return
 	}
-	if op.Outcome == Refused {
+	if op.Outcome == Rejected {
 		l.problem(op, "refused (%s), but done in revision %d", op.Error, found)
 	}
 	l.claim(op, found)

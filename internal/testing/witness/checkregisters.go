@@ -132,7 +132,7 @@ func accesses(r *Record) []porcupine.Operation {
 			p.Return = math.MaxInt64
 			if t, ok := known.of(op.Revision); ok && op.Revision != 0 {
 				p.Return = max(t, op.Call)
-			} else if op.Revision == 0 && (op.Kind != Delete || op.Outcome == Refused) {
+			} else if op.Revision == 0 && (op.Kind != Delete || op.Outcome == Rejected) {
 				continue // it had no effect, and no client has seen its result
 			}
 		}

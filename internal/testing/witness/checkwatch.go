@@ -38,7 +38,7 @@ func checkSession(re *replay, r *Record, s *WatchSession) (problems []string) {
 	}
 	next := sort.Search(len(final), func(i int) bool { return final[i].Pair.Mod >= s.Start })
 	progress := int64(0) // newest progress notification
-	for _, a := range s.Answers {
+	for _, a := range s.Responses {
 		if a.Progress {
 			// Revisions after FinalRev and before the start cannot be checked.
 			if next < len(final) && final[next].Pair.Mod <= a.Revision {

@@ -69,9 +69,9 @@ const (
 
 // Outcomes of operations.
 const (
-	OK      = "ok"
-	Unknown = "unknown" // it may have taken effect, or may do so later
-	Refused = "refused" // it has not taken effect and never will
+	OK       = "ok"
+	Unknown  = "unknown" // it may have taken effect, or may do so later
+	Rejected = "refused" // it has not taken effect and never will
 )
 
 // Compare compares the modification revision of a key, which is 0 if the key does not exist.
@@ -112,15 +112,15 @@ type Event struct {
 
 // WatchSession is one watch from its creation to its end.
 type WatchSession struct {
-	Member  int
-	Start   int64 // start revision
-	Prev    bool  // whether previous values were requested
-	Answers []WatchAnswer
-	Error   string `json:",omitempty"`
+	Member    int
+	Start     int64           // start revision
+	Prev      bool            // whether previous values were requested
+	Responses []WatchResponse `json:"Answers"`
+	Error     string          `json:",omitempty"`
 }
 
-// WatchAnswer is one response of a watch.
-type WatchAnswer struct {
+// WatchResponse is one response of a watch.
+type WatchResponse struct {
 	At       int64 // when it was received
 	Revision int64 // in the header
 	Progress bool  `json:",omitempty"`

@@ -68,7 +68,7 @@ func goodRecord() *Record {
 			at(6, Operation{Kind: KeepAlive, Client: 1, Lease: 7, TTL: 2}),
 			at(9, Operation{Kind: Get, Then: get, Revision: 6, Results: []Result{{KV: &b}}}),
 		},
-		Watches: []WatchSession{{Start: 1, Prev: true, Answers: []WatchAnswer{
+		Watches: []WatchSession{{Start: 1, Prev: true, Responses: []WatchResponse{
 			{At: sec(1.1), Revision: 2, Events: seen[:1]},
 			{At: sec(2.1), Revision: 3, Events: seen[1:2]},
 			{At: sec(2.2), Revision: 3, Progress: true},
@@ -119,39 +119,39 @@ var violations = []struct {
 		[]string{"revision 4 should be", "instead of"}},
 	{"write executed twice", func(r *Record) { r.Operations[3] = r.Operations[1] },
 		[]string{"belongs to the call"}},
-	{"refused but executed", func(r *Record) { r.Operations[1].Outcome = Refused }, []string{"refused"}},
+	{"refused but executed", func(r *Record) { r.Operations[1].Outcome = Rejected }, []string{"refused"}},
 	{"condition ignored", func(r *Record) { r.Operations[3].If = []Compare{{"register/1", 2}} },
 		[]string{"conditions", "not linearizable"}},
 	{"gap in the final history", func(r *Record) { r.Final, r.FinalRev = r.Final[:4], 5 },
 		[]string{"revision 5 has no events"}},
-	{"watch gap", func(r *Record) { r.Watches[0].Answers = slices.Delete(r.Watches[0].Answers, 1, 3) },
+	{"watch gap", func(r *Record) { r.Watches[0].Responses = slices.Delete(r.Watches[0].Responses, 1, 3) },
 		[]string{"a gap, a repetition"}},
 	{"watch duplicate", func(r *Record) {
-		r.Watches[0].Answers = slices.Insert(r.Watches[0].Answers, 2, r.Watches[0].Answers[1])
+		r.Watches[0].Responses = slices.Insert(r.Watches[0].Responses, 2, r.Watches[0].Responses[1])
 	}, []string{"a gap, a repetition"}},
 	{"watch reorder", func(r *Record) {
-		a := r.Watches[0].Answers
+		a := r.Watches[0].Responses
 		a[3].Events, a[4].Events = a[4].Events, a[3].Events
 	}, []string{"a gap, a repetition"}},
 	{"watch divides a revision", func(r *Record) {
-		a := r.Watches[0].Answers
-		first := WatchAnswer{At: a[3].At, Revision: 4, Events: a[3].Events[:1]}
+		a := r.Watches[0].Responses
+		first := WatchResponse{At: a[3].At, Revision: 4, Events: a[3].Events[:1]}
 		a[3].Events = a[3].Events[1:]
-		r.Watches[0].Answers = slices.Insert(a, 3, first)
+		r.Watches[0].Responses = slices.Insert(a, 3, first)
 	}, []string{"in two responses"}},
-	{"progress ahead of events", func(r *Record) { r.Watches[0].Answers[2].Revision = 4 },
+	{"progress ahead of events", func(r *Record) { r.Watches[0].Responses[2].Revision = 4 },
 		[]string{"progress says 4, but revision 4 was not sent"}},
 	{"wrong state before", func(r *Record) {
-		r.Watches[0].Answers[1].Events = []Event{{Key: "register/1", Pair: r.Final[1].Pair, Prev: nil}}
+		r.Watches[0].Responses[1].Events = []Event{{Key: "register/1", Pair: r.Final[1].Pair, Prev: nil}}
 	}, []string{"state before register/1"}},
 	{"no previous value, although it is not compacted", func(r *Record) {
 		r.Compacted = []Compaction{{At: sec(3), Revision: 3}, {At: sec(1), Revision: 2}}
-		r.Watches[0].Answers[1].Events = []Event{{Key: "register/1", Pair: r.Final[1].Pair, Prev: nil}}
+		r.Watches[0].Responses[1].Events = []Event{{Key: "register/1", Pair: r.Final[1].Pair, Prev: nil}}
 	}, []string{"state before register/1"}},
-	{"early lease expiry", func(r *Record) { r.Watches[0].Answers[5].At = sec(7.5) }, []string{"lease 7: l/1 is gone"}},
+	{"early lease expiry", func(r *Record) { r.Watches[0].Responses[5].At = sec(7.5) }, []string{"lease 7: l/1 is gone"}},
 	{"keepalive refused early", func(r *Record) {
 		op := r.Operations[7]
-		op.Call, op.Return, op.Outcome = sec(7), sec(7.1), Refused
+		op.Call, op.Return, op.Outcome = sec(7), sec(7.1), Rejected
 		r.Operations = append(r.Operations, op)
 	}, []string{"keepalive refused"}},
 	{"renewal shorter than its TTL", func(r *Record) {
@@ -212,7 +212,7 @@ func TestUnknownOutcomes(t *testing.T) {
 	}
 	good["a state before that was compacted"] = func(r *Record) {
 		r.Compacted = []Compaction{{At: sec(2), Revision: 3}}
-		r.Watches[0].Answers[1].Events = []Event{{Key: "register/1", Pair: r.Final[1].Pair}}
+		r.Watches[0].Responses[1].Events = []Event{{Key: "register/1", Pair: r.Final[1].Pair}}
 	}
 	for name, change := range good {
 		r := goodRecord()

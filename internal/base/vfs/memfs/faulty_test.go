@@ -127,7 +127,7 @@ func TestFaultySyncLiesAfterAFailure(t *testing.T) {
 	}
 }
 
-func TestFaultyRefusesABadPattern(t *testing.T) {
+func TestFaultyRejectsABadPattern(t *testing.T) {
 	defer func() {
 		if recover() == nil {
 			t.Fatal("a rule that can never match was taken")
