@@ -68,7 +68,8 @@ func (m *Member) untilStopped() context.Context {
 
 // reclaimOutdated triggers a rewrite of the segments whose data key is outdated, including the active segment.
 func (m *Member) reclaimOutdated(ctx context.Context) error {
-	var err error // not a named result: during shutdown, the function below can still be running when we return
+	// err is not a named result, because during shutdown the function below can still be running when we return.
+	var err error
 	if stopped := m.Server.OnApply(ctx, func() { err = m.Server.Log().LeaveOutdated() }); stopped != nil {
 		return stopped
 	}

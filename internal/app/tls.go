@@ -15,7 +15,7 @@ import (
 
 // sides is the TLS configuration of a node.
 type sides struct {
-	peer *tlsconf.Side // never nil: other members may use https
+	peer *tlsconf.Side // never nil, because other members may use https
 	// client is nil if no URL for clients or metrics uses TLS.
 	client *tlsconf.Side
 }

@@ -285,7 +285,8 @@ func words(p *[]string) option {
 func uniqueOutputs(p *[]string) option {
 	o := words(p)
 	o.set = func(s string) error {
-		if s == "" { // not the default: cannot be opened
+		if s == "" {
+			// An empty value does not select the default. It names an output that cannot be opened.
 			*p = []string{""}
 			return nil
 		}

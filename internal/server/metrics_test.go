@@ -77,7 +77,7 @@ func TestOperationsAreCounted(t *testing.T) {
 	compare := &pb.Compare{Target: pb.Compare_VERSION, Key: []byte("a"), TargetUnion: &pb.Compare_Version{Version: 1}}
 	for _, step := range []struct {
 		txn  *pb.TxnRequest // nil means a put
-		want string         // puts, deletes, transactions, ranges; bytes put; removed revisions
+		want string         // "[puts deletes transactions ranges] bytesPut removedRevisions"
 	}{
 		{nil, "[1 0 0 0] 6 0"},
 		{&pb.TxnRequest{Success: []*pb.RequestOp{put("b")}}, "[2 0 0 0] 12 0"},

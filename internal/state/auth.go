@@ -17,11 +17,11 @@ type AuthResult struct {
 	Revision uint64
 
 	Names       []string             // the requested users or roles; must not be changed
-	Permissions []*authpb.Permission // of a role; must not be changed
+	Permissions []*authpb.Permission // a role's permissions; must not be changed
 
 	Login    auth.Login // set by Authenticate; User is empty for other requests
 	Outdated string     // a user whose tokens become invalid
-	Disabled bool       // authentication was disabled: all tokens become invalid
+	Disabled bool       // authentication was disabled, which invalidates all tokens
 }
 
 // authRequest is a decoded request to the auth store.
@@ -136,7 +136,8 @@ func passwordHash(password, hashed string) string {
 	if password == "" || hashed != "" {
 		return hashed
 	}
-	const maxBytes = 72 // bcrypt ignores the rest; a longer password is its only error here
+	// bcrypt uses only the first 72 bytes. With the password truncated, the call below cannot fail.
+	const maxBytes = 72
 	hash, _ := bcrypt.GenerateFromPassword([]byte(password[:min(len(password), maxBytes)]), bcrypt.DefaultCost)
 	return base64.StdEncoding.EncodeToString(hash)
 }

@@ -131,7 +131,7 @@ func IsSerializable(r *wire.TxnRequest) bool {
 }
 
 // txn holds the state of one evaluation of a transaction. The path field holds the outcome of each executed
-// transaction, outer before inner, and the next field is the current position in that path.
+// transaction, outer before inner, and txn.next is the current position in that path.
 type txn struct {
 	*Machine
 	want   bool

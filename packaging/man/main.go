@@ -122,7 +122,8 @@ func describe(b *strings.Builder, bin, name string, words []string) error {
 		title = ".SH " + strings.ToUpper(strings.Join(words, " "))
 	}
 	section(b, title, text)
-	if name == "etcd" { // its usage lists no commands; see programs
+	if name == "etcd" {
+		// The usage text of etcd lists no commands; see the comment on programs.
 		return nil
 	}
 	for _, sub := range commands(text) {

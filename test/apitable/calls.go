@@ -268,7 +268,7 @@ func (s *scenario) send(name, text string) error {
 		s.streams[name] = st
 		go st.pump(s.ctx)
 	}
-	if err := st.SendMsg(request); err != nil && !errors.Is(err, io.EOF) { // io.EOF: receiving returns the error
+	if err := st.SendMsg(request); err != nil && !errors.Is(err, io.EOF) { // after io.EOF, RecvMsg has the error
 		return err
 	}
 	if name == "observe" || name == "healthwatch" {

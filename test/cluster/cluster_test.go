@@ -52,7 +52,7 @@ type cluster struct {
 	t     testing.TB
 	dir   string
 	set   settings
-	rng   *rand.Rand // for the nemesis; one goroutine at a time
+	rng   *rand.Rand // used by the nemesis, from one goroutine at a time
 	links *links
 	net   network
 	epoch time.Time
@@ -174,7 +174,9 @@ func (c *cluster) present() []*member {
 func (c *cluster) end() {
 	for _, m := range c.members {
 		if m.disk != nil {
-			_ = m.disk.thaw() // a process that waits for a frozen disk cannot be killed; close reports errors
+			// Thaw the disk first, because a process that is waiting for a frozen disk cannot be killed. Any error
+			// is reported when the disk is closed.
+			_ = m.disk.thaw()
 		}
 		m.kill()
 		if m.disk != nil {

@@ -65,7 +65,7 @@ func (m *member) writeConfig(s settings, initialCluster, state string) error {
 		fmt.Sprintf("SnapshotCatchUpEntries: %d", s.catchUpEntries), // its name in etcd 3.5
 		fmt.Sprintf("strict-reconfig-check: %t", !s.quickReconfig),
 		"log-outputs: [stderr]",
-		"self-repair: false", // a repair would hide a bug; etcd ignores the key
+		"self-repair: false", // a repair would hide a bug (etcd ignores this setting)
 		"",
 	}
 	return os.WriteFile(m.configFile(), []byte(strings.Join(lines, "\n")), 0o600)

@@ -24,8 +24,8 @@ import (
 type history struct {
 	name    string
 	members int
-	set     func(*settings) // nil: the defaults
-	load    func(*load)     // nil: the default
+	set     func(*settings) // adjusts the default settings; may be nil
+	load    func(*load)     // adjusts the default workload; may be nil
 	nemesis func(context.Context, *cluster)
 	atLeast time.Duration // shortest duration that the nemesis needs
 	proof   string        // text that some member must log to show that the fault took effect

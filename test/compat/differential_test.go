@@ -58,7 +58,7 @@ func TestDifferential(t *testing.T) {
 // campaign is the shared state of the lanes of a test.
 type campaign struct {
 	t           *testing.T
-	deadline    time.Time // zero: each lane runs sliceLength sequences
+	deadline    time.Time // if zero, each lane runs sliceLength sequences
 	sequences   atomic.Int64
 	requests    atomic.Int64
 	events      atomic.Int64 // number of events from etcd

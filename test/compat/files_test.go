@@ -104,7 +104,8 @@ func readLog(t *testing.T, dir string) logContent {
 	}
 	content, err := readFrom(dir, snapshots[0])
 	if errors.Is(err, io.ErrUnexpectedEOF) && wal.Repair(zap.NewNop(), dir) {
-		content, err = readFrom(dir, snapshots[0]) // the last write is incomplete: etcd repairs that, too
+		// The last write was incomplete. etcd also repairs such a log and reads it again.
+		content, err = readFrom(dir, snapshots[0])
 	}
 	if err != nil {
 		t.Fatalf("etcd cannot read the log: %v", err)

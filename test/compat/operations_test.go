@@ -145,7 +145,8 @@ func opRangeStream(r *run, g *gen) error {
 		request.MinModRevision, request.MaxModRevision, request.MinCreateRevision, request.MaxCreateRevision = 0, 0, 0, 0
 	}
 	if request.SortOrder == 0 && request.SortTarget != 0 {
-		request.SortTarget = 0 // docs/reference/compat.md: stream with another target
+		// A stream with a sort target but no sort order is a known difference; see docs/reference/compat.md.
+		request.SortTarget = 0
 	}
 	body, _ := proto.Marshal(request)
 	var out [2]response
@@ -249,7 +250,8 @@ func (r *run) hash(revision int64) error {
 		revision = r.current
 	}
 	if 0 < revision && revision <= r.forgotten {
-		return nil // docs/reference/compat.md, row H3: only Keelson keeps hashes of compactions after a restart
+		// Only Keelson keeps the hashes of compactions after a restart; see row H3 in docs/reference/compat.md.
+		return nil
 	}
 	_, err := r.must(rpcHashKV, &pb.HashKVRequest{Revision: revision})
 	return err

@@ -24,11 +24,11 @@ import (
 //	# text                  on a separate line: a comment
 //	command   # text        the command prints this line. "Error: ..." means that it fails
 //	```go, ```python        a program, which also runs
-//	```text                 after such a block: lines that it, or its last command, prints, in this order
+//	```text                 the expected output, in order, of the preceding program or command
 //	...                     in a comment or text: any text
 //	etcd --name m1 ...      runs in another terminal. If the name is used again, the old server is stopped first
 //	make ...                does not run: it needs the repository
-//	<!-- test: STEP -->     a step of script, which readers do not see
+//	<!-- test: STEP -->     a hidden test step, run by script.step
 //	```console              does not run: systemd, containers, other machines
 //
 // If a page starts no server, there is one on 127.0.0.1:2379. Addresses of 127.0.0.1 are replaced

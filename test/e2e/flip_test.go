@@ -31,7 +31,7 @@ func TestFlippedBits(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		pattern string
-		pick    func(names []string) string // nil: all of them
+		pick    func(names []string) string // nil selects all files
 		where   place
 		want    string
 	}{

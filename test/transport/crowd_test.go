@@ -55,7 +55,7 @@ func loads() []load {
 	)
 }
 
-// TestCrowd runs some of the loads. It checks results that do not depend on time: the member still
+// TestCrowd runs some of the workloads. It checks results that do not depend on timing: the member still
 // runs, its memory stays below the limit, and an ordinary client gets a response to every call.
 func TestCrowd(t *testing.T) {
 	for _, l := range loads() {

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Methods for the loads.
+// These are the gRPC methods that the workloads call.
 const (
 	kvRange     = "/etcdserverpb.KV/Range"
 	kvPut       = "/etcdserverpb.KV/Put"
@@ -124,7 +124,7 @@ func (c *crowd) recordResult(err error) {
 		code += " " + strconv.Quote(status.Convert(err).Message()) // Lock and Election use this code for all errors
 	}
 	if err != nil && strings.Contains(err.Error(), fmt.Sprintf("vs. %d", maxResponseBytes)) {
-		code = "OK" // only the client has rejected the response
+		code = "OK" // the server succeeded, but the client rejected the response as too large
 	}
 	c.wasCut(code)
 }

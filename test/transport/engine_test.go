@@ -22,7 +22,7 @@ import (
 const (
 	grpcGo  = "grpc-go"
 	keelson = "keelson"
-	netHTTP = "net/http" // does not serve gRPC: the baseline for pages
+	netHTTP = "net/http" // the baseline for HTTP pages; does not serve gRPC
 )
 
 // The limits that a member sets by default.

@@ -46,7 +46,7 @@ type verdict struct {
 	Section string // such as "http2/5.1"
 	Case    string // number within the section, and description
 	Result  string // "passed", "failed", "skipped"
-	Why     string // for a failure: the expected and the actual result
+	Why     string // the expected and actual results, if the case failed
 }
 
 // visitBySpec is the main function of a process with h2spec. It writes the verdicts to file

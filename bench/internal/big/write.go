@@ -112,7 +112,7 @@ func (b *bench) compaction(ctx context.Context) error {
 	}
 	fmt.Printf(
 		"compaction              %8.2f s for %d dead records; "+
-			"put p50 / p99 %.2f / %.2f ms quiet, %.2f / %.2f ms meanwhile (p99 x%.2f)\n",
+			"put p50 / p99 %.2f / %.2f ms idle, %.2f / %.2f ms during compaction (p99 x%.2f)\n",
 		took.Seconds(),
 		b.keys/20,
 		load.Ms(

@@ -244,7 +244,8 @@ func (t *trial) compare(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		res, err := client.Get(ctx, "steady/1") // linearizable: the member has applied the revision of the response
+		// The read is linearizable, so the member has applied the revision in the response.
+		res, err := client.Get(ctx, "steady/1")
 		if err != nil {
 			return fmt.Errorf("%s: %w", m.Name, err)
 		}

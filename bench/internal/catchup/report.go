@@ -83,10 +83,10 @@ func (r *report) print(o *options) {
 	if ratio > promisedRatio {
 		verdict = "MISSED"
 	}
-	fmt.Printf("  %-26s x%.2f, at most x%d is promised: %s\n", "p99 during / before", ratio, promisedRatio, verdict)
+	fmt.Printf("  %-26s %.2fx (target: at most %dx): %s\n", "p99 during / before", ratio, promisedRatio, verdict)
 	fmt.Printf("  %-26s leader %.0f -> %.0f MB, member that catches up %.0f MB\n", "anonymous memory, peak",
 		load.MB(r.senderBefore), load.MB(r.senderPeak), load.MB(r.receiverPeak))
 	if r.leaderMoved {
-		fmt.Println("  ! the leader changed meanwhile: the memory is not the sender's alone")
+		fmt.Println("  ! the leader changed during the run, so the leader's memory figures may not be the sender's")
 	}
 }

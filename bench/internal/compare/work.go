@@ -61,7 +61,7 @@ type work struct {
 // goal is a limit for the ratio of Keelson's figure to etcd's, or for the figure itself.
 type goal struct {
 	of       metric
-	bound    float64 // the upper limit; for a rate the lower limit
+	bound    float64 // the upper limit, or the lower limit for a rate
 	absolute bool
 }
 

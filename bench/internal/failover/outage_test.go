@@ -8,7 +8,7 @@ import (
 	"keelson/bench/internal/load"
 )
 
-// TestSee checks that the next field counts only writes that began after the event, whereas the gap field
+// TestSee checks that the field "next" counts only writes that began after the event, whereas "gap"
 // counts every successful write.
 func TestSee(t *testing.T) {
 	begin := time.Now()

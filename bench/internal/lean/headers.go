@@ -72,7 +72,7 @@ func changesTable(b []byte) bool {
 				return true
 			}
 			continue
-		case first&0xc0 == 0x40, first&0xe0 == 0x20: // inserted; resized
+		case first&0xc0 == 0x40, first&0xe0 == 0x20: // the dynamic table gained an entry or was resized
 			return true
 		}
 		if index, b, ok = readInt(b, 4); !ok {

@@ -30,7 +30,7 @@ type round struct {
 	took           time.Duration
 	cpu, quietCPU  float64 // server CPU seconds per second
 	own, ownBefore int64   // the server's anonymous memory
-	failed         int     // number of failed puts; their time also counts
+	failed         int     // number of failed puts, whose latency is also recorded
 }
 
 // fill puts values that do not compress, from a few clients at once.

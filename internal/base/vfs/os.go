@@ -18,7 +18,7 @@ const (
 
 // OS is the operating system's file system.
 type OS struct {
-	owner owner // of new files and directories; see WithOwnerOf
+	owner owner // owner of new files and directories; see WithOwnerOf
 }
 
 var _ FS = OS{}

@@ -93,7 +93,8 @@ func ParseRaftRequest(b []byte) (req RaftRequest, err error) {
 		case req.Kind == 0:
 			req.Kind, req.Body = kind, r.sub
 		case req.Kind == kind:
-			req.Body = append(req.Body, r.sub...) // always a copy: the capacity is limited
+			// The slice's capacity is limited, so append always makes a copy.
+			req.Body = append(req.Body, r.sub...)
 		default:
 			r.err = fmt.Errorf("holds two requests, of kinds %d and %d", req.Kind, kind)
 		}

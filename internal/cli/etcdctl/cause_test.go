@@ -43,7 +43,7 @@ func TestCause(t *testing.T) {
 	for _, row := range []struct {
 		name, endpoint string
 		tls            *tls.Config
-		want           string // empty: the server responds
+		want           string // empty if the server responds
 	}{
 		{"nothing listens", closed, nil, "connection refused"},
 		{"unknown host", "http://nowhere.invalid:1", nil, "nowhere.invalid"},

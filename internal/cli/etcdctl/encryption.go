@@ -31,7 +31,7 @@ func (c *ctl) encryptionCommand() *cobra.Command {
 			r, err := o.RotateKeys(ctx, &keelsonv1.RotateKeysRequest{})
 			return rotation{endpoint, r}, err
 		}, func(all []rotation) error { return c.out.print(rotationResult(all)) })
-	cmd := group("encryption <subcommand>", "Encryption at rest related commands", status, rotate)
+	cmd := group("encryption <subcommand>", "Manages encryption at rest", status, rotate)
 	cmd.PersistentFlags().BoolVar(&cluster, "cluster", false, "use the client URLs of all members")
 	return cmd
 }

@@ -122,7 +122,8 @@ func fakeRange(r *pb.RangeRequest, header *pb.ResponseHeader) (*pb.RangeResponse
 	switch key := string(r.Key); {
 	case key == "":
 		return nil, rpctypes.ErrGRPCEmptyKey
-	case strings.HasPrefix(key, "missing") || r.MaxCreateRevision > 40: // the latter: a lock looks for older keys
+	case strings.HasPrefix(key, "missing") || r.MaxCreateRevision > 40:
+		// A lock sets MaxCreateRevision when it looks for older keys.
 		return resp, nil
 	case r.RangeEnd != nil && strings.HasPrefix(key, "many/"):
 		return fakeMany(r, header), nil

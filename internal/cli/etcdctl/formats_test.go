@@ -30,7 +30,7 @@ var formatMatrix = []struct{ formats, line string }{
 	{"sjp", "member promote 6"},
 	{"sjft", "endpoint status"},
 	{"sjft", "endpoint hashkv"},
-	{"sjft", "endpoint health"}, // ends with exit code 1: the fake has alarms
+	{"sjft", "endpoint health"}, // exits with code 1 because the fake has alarms
 	{"sjfp", "alarm list"},
 	{"sjfp", "alarm disarm"},
 	{"sjfp", "role add r2"},
@@ -65,12 +65,12 @@ var formatMatrix = []struct{ formats, line string }{
 	{"fixed", "auth enable"},
 	{"fixed", "auth disable"},
 	{"fixed", "make-mirror demo:2379 --rev 4"},
-	{"fixed", "check perf --prefix m/"},      // refused: the prefix has keys
+	{"fixed", "check perf --prefix m/"},      // rejected because the prefix has keys
 	{"fixed", "check datascale --prefix m/"}, // likewise
 	{"sjftp", "backup status"},
 	{"sjp", "backup now"},
 	{"sj", "backup check"},
-	{"fixed", "backup restore-keys alpha --url file:///none"}, // refused: there is no backup
+	{"fixed", "backup restore-keys alpha --url file:///none"}, // rejected because there is no backup
 	{"sj", "undo alpha --rev 3 --dry-run"},
 	{"any", "version"},
 	{"any", "completion bash"},

@@ -49,7 +49,7 @@ func (f *mirrorFlags) register(fs *pflag.FlagSet) {
 		&f.user,
 		"dest-user",
 		"",
-		"name[:password] to authenticate as at the destination (prompts if the password is omitted)",
+		"name[:password] for the destination cluster (prompts if the password is omitted)",
 	)
 	fs.StringVar(&f.password, "dest-password", "", "password for the destination (if set, --dest-user must not "+
 		"include one)")

@@ -30,7 +30,8 @@ func createOut(name string) (*outFile, error) {
 			break // not a link, or does not exist
 		}
 		if !filepath.IsAbs(next) {
-			next = filepath.Dir(target) + string(filepath.Separator) + next // not cleaned: the directory may be a link
+			// Do not clean the path, because the directory may be a symbolic link.
+			next = filepath.Dir(target) + string(filepath.Separator) + next
 		}
 		target = next
 	}

@@ -81,7 +81,7 @@ type putBack struct {
 	when     time.Time // time of the revision; zero if the user specified a revision
 	past     past
 
-	changes                   []change // in key order; created ones only with --delete-new
+	changes                   []change // in key order; includes newly created keys only with --delete-new
 	deleted, changed, created int
 	skipped                   [][]byte // keys that another client modified in the meantime
 }

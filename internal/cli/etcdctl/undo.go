@@ -39,8 +39,8 @@ confirmation.
 Keys that another client modifies in the meantime are skipped. The restore is
 not atomic: it uses transactions of up to 100 keys.
 
-Times are mapped to revisions at 10-second intervals, so --ago and --at may go
-back up to 10 seconds further than requested.`,
+Times are mapped to revisions at 10-second intervals, so --ago and --at may
+select a point up to 10 seconds earlier than requested.`,
 		RunE: c.run(func(cmd *cobra.Command, args []string) error {
 			if err := f.check("undo", args); err != nil {
 				return err

@@ -92,7 +92,8 @@ func (c *ctl) watchLine(ctx context.Context, client *clientv3.Client, line strin
 	fs.Usage = func() {}
 	f.register(fs)
 	if err := fs.Parse(words[1:]); err != nil {
-		return badArguments("%s", err.Error()) // not wrapped: cobra would handle a wrapped --help
+		// Do not wrap the error, because cobra would treat a wrapped --help as a request for help.
+		return badArguments("%s", err.Error())
 	}
 	request, err := c.watchRequest(&f, fs.Args(), fs.ArgsLenAtDash())
 	switch {
@@ -103,7 +104,8 @@ func (c *ctl) watchLine(ctx context.Context, client *clientv3.Client, line strin
 	}
 
 	events := client.Watch(ctx, request.key, request.opts...)
-	go func() { // ends with its watch; only the first failure counts
+	// The goroutine exits when its watch ends. Only the first failure is reported.
+	go func() {
 		if err := c.showEvents(events, request.command); err != nil {
 			select {
 			case failed <- err:

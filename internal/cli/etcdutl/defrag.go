@@ -23,8 +23,8 @@ func (u *utl) defragCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "defrag",
 		Short: "Defragments a data directory",
-		Long: `Returns the space used by compacted revisions to the file system. The member
-must be stopped. A running member reclaims this space automatically.`,
+		Long: `Frees the disk space used by compacted revisions. The member must be stopped.
+A running member reclaims this space automatically.`,
 		RunE: u.body(func(ctx context.Context, _ []string) error {
 			if err := u.defrag(ctx, dataDir); err != nil {
 				//lint:ignore ST1005 etcd's text

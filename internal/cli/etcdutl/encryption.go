@@ -52,7 +52,7 @@ not require the key, and works while the member is running.`,
 		}),
 	}
 	status.Flags().StringVar(&walDir, "wal-dir", "", "Path to the WAL directory, if it is outside the data directory")
-	cmd := &cobra.Command{Use: "encryption <subcommand>", Short: "Encryption at rest related commands"}
+	cmd := &cobra.Command{Use: "encryption <subcommand>", Short: "Manages encryption at rest"}
 	cmd.AddCommand(keygen, status)
 	return cmd
 }

@@ -185,7 +185,8 @@ func (s *starter) checkNotRunning(
 		started := len(m.ClientURLs) > 0
 		sameURL := slices.ContainsFunc(m.PeerURLs, func(u string) bool { return slices.Contains(urls, u) })
 		switch {
-		case m.ID == own && started: // it has lost its data and may have voted: the ID must not be used again
+		case m.ID == own && started:
+			// The member has lost its data and may already have voted, so its ID must not be used again.
 			return &errs.Advice{
 				Err: fmt.Errorf("member %s has already been bootstrapped", own),
 				Cause: fmt.Sprintf(

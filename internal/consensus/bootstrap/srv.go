@@ -62,7 +62,7 @@ func (s *starter) initialFromSRV(ctx context.Context) (config.InitialCluster, er
 	return initial, nil
 }
 
-// askSRV converts the records of one service to "name=url" strings. The next argument points to the number
+// askSRV converts the records of one service to "name=url" strings. The counter *next supplies the number
 // used to name the next unnamed member. Invalid records are an error only if no record is valid.
 func (s *starter) askSRV(ctx context.Context, scheme, service string, next *int) ([]string, error) {
 	own := map[string]url.URL{} // advertised URL by resolved host:port

@@ -189,7 +189,7 @@ func (r *reply) invalid(format string, args ...any) error {
 
 // unexpected returns the error for an unexpected status, quoting the beginning of the body.
 func (r *reply) unexpected() error {
-	const shown = 200 // bytes: enough for a sentence
+	const shown = 200 // bytes, which is enough for a sentence
 	return fmt.Errorf("%s: status %d: %q", r.what, r.status, r.body[:min(shown, len(r.body))])
 }
 

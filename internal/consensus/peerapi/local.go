@@ -130,7 +130,7 @@ const headerClusterID = "X-Etcd-Cluster-ID"
 const (
 	maxRequestBytes = 64 << 10
 	maxSmallReply   = 64 << 10
-	maxMembersReply = 1 << 20 // enough for thousands of members; about 30 times larger once decoded
+	maxMembersReply = 1 << 20 // enough for thousands of members; decoding takes about 30 times as much
 	maxRecordReply  = revlog.MaxEncodedBytes
 	maxLeaseReply   = 100 << 20 // etcd's limit; a lease may have any number of keys
 )

@@ -132,7 +132,8 @@ func TestReplacedConnection(t *testing.T) {
 // known only from their own requests, and over connections that the other side has closed in the meantime.
 func TestPipelineWithoutStreams(t *testing.T) {
 	a, b := newNode(t, 1, nil), newNode(t, 2, nil)
-	a.AddPeer(2, []string{deadURL(t), b.server.URL}) // b does not know a: no streams
+	// b does not know a, so no streams are established.
+	a.AddPeer(2, []string{deadURL(t), b.server.URL})
 	eventually(t, "a message that arrives", func() bool {
 		a.Send([]*pb.Message{heartbeat(1, 2, 1)})
 		b.raft.mu.Lock()

@@ -119,7 +119,7 @@ func (l *pipeline) post(body []byte, repeatable bool) error {
 	t.setHeaders(req.Header)
 	req.Header.Set("Content-Type", "application/protobuf")
 	if repeatable {
-		req.Header["X-Idempotency-Key"] = nil // only net/http sees it; it is not sent
+		req.Header["X-Idempotency-Key"] = nil // net/http sees this header but does not send it
 	}
 	resp, err := t.pipelines.RoundTrip(req)
 	if err != nil {

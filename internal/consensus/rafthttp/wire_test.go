@@ -73,7 +73,7 @@ func TestMsgAppBytes(t *testing.T) {
 		appendMessage(1, 2, 5, 2, 2, 4),
 		appendMessage(1, 2, 5, 2, 2, 5),
 		appendMessage(1, 2, 5, 2, 3, 5),          // a new term
-		appendMessage(1, 2, 5, 3, 3, 5, "d"),     // not what the receiver remembers: its log term is 2
+		appendMessage(1, 2, 5, 3, 3, 5, "d"),     // differs from the log term that the receiver remembers (2)
 		appendMessage(1, 2, 6, 3, 3, 6, "e"),     // matches what the receiver remembers
 		appendMessage(1, 2, 2, 2, 3, 6, "older"), // probing back
 	}

@@ -32,7 +32,7 @@ type Rounds struct {
 	// The last round that confirmed the leadership of this member.
 	proof atomic.Pointer[proof]
 
-	mu      lockorder.Mutex[lockorder.ReadRounds] // taken with the raft lock held: docs/internals/locks.md
+	mu      lockorder.Mutex[lockorder.ReadRounds] // taken with the raft lock held; see docs/internals/locks.md
 	round   *Round                                // the active round
 	waiting *Round                                // the next round, which new reads join
 	// lagging rounds have their index and wait until it is applied. They are sorted by index.

@@ -42,7 +42,7 @@ func (r *Replica) applyLoop() {
 			task()
 		}
 		if r.stopped() {
-			return // a task failed: the machine must not be used any more
+			return // a task failed, so the state machine must no longer be used
 		}
 		var err error
 		if more, err = r.cfg.Machine.Background(); err != nil {

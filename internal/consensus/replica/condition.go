@@ -110,7 +110,7 @@ type conditionWatch struct {
 	// Set by any goroutine.
 	diskFull     atomic.Bool
 	diverged     atomic.Bool
-	logExhausted atomic.Bool   // an entry waits and the log has no next segment; cleared by each tick
+	logExhausted atomic.Bool   // an entry is waiting for a new log segment; cleared by each tick
 	stuckBelow   atomic.Uint64 // applying this index ends SnapshotFailed
 	published    atomic.Pointer[Condition]
 

@@ -15,7 +15,7 @@ import (
 //
 //	1. what was queued for the log before is stored and acknowledged
 //	2. the snapshot's term and vote are made durable
-//	3. the apply goroutine applies what was queued before, then installs the state
+//	3. the apply goroutine applies what was queued before, then installs the snapshot
 //	4. a durable record in the log voids the older entries
 //	5. raft's view of the log is reset to the snapshot
 //	6. the commit index, entries and what else is queued are stored

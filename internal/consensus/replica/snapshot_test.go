@@ -75,8 +75,8 @@ func (c *cluster) restart(n *node) {
 	n.Start()
 }
 
-// TestSnapshotToLaggingFollower checks that a follower gets the state if its next entries are no longer in
-// the log. Later entries follow.
+// TestSnapshotToLaggingFollower checks that a follower receives a snapshot if the entries it needs were
+// compacted, and then resumes normal replication.
 func TestSnapshotToLaggingFollower(t *testing.T) {
 	c := newCluster(t, nil)
 	l, lagging := c.lag()
@@ -305,8 +305,8 @@ func TestNoSnapshots(t *testing.T) {
 	}
 }
 
-// TestConfChangeBeforeSnapshot checks that if a configuration change is not applied yet when raft accepts a
-// snapshot, the snapshot includes it. Applying it again could add a member that was removed since then.
+// TestConfChangeBeforeSnapshot checks that a pending configuration change is skipped once raft accepts a
+// snapshot that includes it. Applying the change again could add a member that has since been removed.
 func TestConfChangeBeforeSnapshot(t *testing.T) {
 	n := newNode(t, 3, nil, func(c *Config) {
 		c.Snapshots, c.Bootstrap = c.Machine.(*memMachine), []Peer{{ID: 1}, {ID: 3}}

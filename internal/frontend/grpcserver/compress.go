@@ -201,7 +201,7 @@ func (p *compressedMessage) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// compress compresses a message of the given size. The next function returns the message's next n bytes.
+// compress compresses a message of the given size. Each call to next(n) returns n more bytes of the message.
 // Large messages share a limited number of CPUs. An empty message is not compressed.
 func (s *stream) compress(size int, next func(n int) ([]byte, error)) (*compressedMessage, error) {
 	p := new(compressedMessage)

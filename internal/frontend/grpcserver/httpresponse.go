@@ -16,8 +16,8 @@ const responseBytes = 4 << 10
 type responseWriter struct {
 	call        *httpCall
 	header      http.Header
-	headRequest bool // the request method is HEAD: the body is not sent
-	status      int  // 0: not set yet
+	headRequest bool // the request method is HEAD, so the body is not sent
+	status      int  // 0 until the status is set
 	buf         []byte
 	length      int  // length of the whole body, whether sent or not
 	sent        bool // the headers were sent

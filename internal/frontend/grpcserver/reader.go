@@ -33,7 +33,7 @@ type reader struct {
 	buffer       readBuffer
 	prefaceBytes int  // bytes of the client's preface that have arrived
 	settingsSeen bool // the first SETTINGS frame has arrived
-	discarding   bool // the connection has failed: input is discarded
+	discarding   bool // the connection has failed, so input is discarded
 	headers      headerDecoder
 	window       int // flow-control window of the connection: bytes that the client may still send
 	// These bound the rate of resets by the server, of cancellations, and of frames without content.

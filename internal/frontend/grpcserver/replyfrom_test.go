@@ -47,7 +47,7 @@ func (s *testSource) onlyOnce(t *testing.T) {
 	}
 }
 
-// fromServer returns a Server whose method /test.Inline/From responds with sources returned by the next function.
+// fromServer returns a Server whose method /test.Inline/From responds with the sources that next() returns.
 func fromServer(t *testing.T, next func() (int, *testSource)) *Server {
 	s := serverOf(t, Config{})
 	s.HandleUnary("/test.Inline/From", func(c *Call) {

@@ -38,8 +38,8 @@ type stream struct {
 
 // streamState is the stream's state as defined in RFC 9113, section 5.1. The zero value is "open".
 type streamState struct {
-	remoteClosed bool // half-closed (remote): the client sends no more
-	closed       bool // closed: not in the table, and nothing more is sent
+	remoteClosed bool // "half-closed (remote)": the client sends no more frames
+	closed       bool // the stream has left the table, and nothing more is sent
 }
 
 // requestData is how much of a request has arrived.

@@ -75,7 +75,7 @@ func oldest(prefix []byte) *pb.RangeRequest {
 		SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND}
 }
 
-// awaitTurn waits until no key under the prefix has a create revision less than or equal to the last argument.
+// awaitTurn waits until no key under the prefix has a create revision <= last.
 // It watches the newest such key and then checks again. Serializable reads are enough, because this member has
 // applied the transaction that created the caller's key, and the other keys are older. The free result is the
 // revision at which no such key remained.

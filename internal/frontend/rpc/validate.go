@@ -102,5 +102,5 @@ func checkOp(op *wire.RequestOp, maxOps int) error {
 	case op.Txn != nil:
 		return checkTxnOps(op.Txn, maxOps)
 	}
-	return errs.ErrKeyNotFound // an operation without content; etcd uses this error
+	return errs.ErrKeyNotFound // etcd returns this error for an empty operation
 }

@@ -61,7 +61,7 @@ type watchCall struct {
 	checked    int64 // value of the sent field when the send queue was last found to be short
 	drainFirst bool  // the next response is taken only once the send queue is empty
 
-	waiting atomic.Bool // backlog is not empty; written with mu held
+	waiting atomic.Bool // whether the backlog is nonempty; written with mu held
 
 	service   *watchService
 	pump      *watchPump

@@ -325,7 +325,7 @@ func TestRejections(t *testing.T) {
 		{"in the way", "member/wal/etcd exists: move it away", good, func(disk *memfs.Mem, _ *Options) { must(t, disk.MkdirAll("d/member/wal/etcd/x")) }},
 		{"target", "not empty or could not be read", good, func(_ *memfs.Mem, o *Options) { o.To = "d" }},
 		{"raft log elsewhere", "say with --wal-dir where it is", good, func(_ *memfs.Mem, o *Options) { o.Source = outside }},
-		{"no position", "does not say up to which entry", headless, nil},
+		{"no position", "does not record the last applied", headless, nil},
 		{"running", "is in use by a running member: stop it first", good, func(_ *memfs.Mem, o *Options) {
 			o.LockDB = func(string, time.Duration) (io.Closer, error) { return nil, etcddb.ErrBusy }
 		}},

@@ -108,7 +108,7 @@ func (a *adoption) buildState(ctx context.Context, o *original) error {
 		empty := true
 		err := o.db.Records(func(base.Revision, bool, []byte) bool { empty = false; return false })
 		if err == nil && !empty {
-			err = errors.New("the database holds keys and does not say up to which entry of the raft log")
+			err = errors.New("the database holds keys but does not record the last applied raft index")
 		}
 		return err
 	}

@@ -23,8 +23,8 @@ import (
 //
 // A plan has no direction. Run executes it forward and Undo backward, whichever of them wrote it.
 type plan struct {
-	Present []move `json:"present"` // etcd's files: x to etcd/x
-	Next    []move `json:"next"`    // Keelson's files: adopting/y to y
+	Present []move `json:"present"` // moves etcd's files from NAME to etcd/NAME
+	Next    []move `json:"next"`    // moves Keelson's files from adopting/NAME to NAME
 	// Fingerprint identifies the state of etcd's files that Keelson's files correspond to.
 	Fingerprint uint32 `json:"fingerprint"`
 }
@@ -216,7 +216,8 @@ func (a *adoption) finish(all plan) error {
 	if err == nil {
 		err = a.liftFence()
 	}
-	if err != nil { // no undo: without the plan nothing may move
+	if err != nil {
+		// Do not undo the moves, because files must never be moved without a plan on disk.
 		return fmt.Errorf("%w: %w", errPlanLeft, err)
 	}
 	return nil

@@ -39,8 +39,9 @@ type Plan struct {
 	Made    time.Time `json:"made"`
 	Cluster string    `json:"cluster"` // ID of the lost cluster
 	// Survivor becomes the only member of a new cluster. Its ID there is NewMember.
-	Survivor   Survived   `json:"survivor"`
-	Others     []Survived `json:"others"` // the other survivors, newest first: they join the new cluster without data
+	Survivor Survived `json:"survivor"`
+	// Others lists the other survivors, newest first. They join the new cluster without their data.
+	Others     []Survived `json:"others"`
 	NewMember  string     `json:"new_member"`
 	NewCluster string     `json:"new_cluster"`
 	// Join lists the other members of the lost cluster, which have to be added again.
@@ -145,7 +146,8 @@ func Make(reports []Report, o Options) (*Plan, error) {
 	}
 	for i, v := range newest.Voters {
 		if i+2 < len(newest.Voters) && newest.Voters[i+2].Since <= newest.Committed {
-			continue // this configuration is obsolete: raft applies one membership change before it accepts the next
+			// This configuration is obsolete, because raft applies one membership change before it accepts the next.
+			continue
 		}
 		n, left := len(v.IDs), len(holding(v, agreeing))
 		p.Voters, p.LostVoters = n, n-left

@@ -39,7 +39,7 @@ type Report struct {
 }
 
 func (r *Report) id() base.MemberID {
-	id, _ := strconv.ParseUint(r.Member, 16, 64) // Make checks it
+	id, _ := strconv.ParseUint(r.Member, 16, 64) // the Make function has already validated the ID
 	return base.MemberID(id)
 }
 
@@ -51,9 +51,11 @@ type Voters struct {
 
 // Values of Report.Data.
 const (
-	Whole   = "whole"
-	Rebuilt = "rebuilt" // from an older checkpoint, or from the raft log alone: the member itself would not start
-	Damaged = "damaged" // it cannot be used
+	Whole = "whole"
+	// Rebuilt means that the member cannot start, but its data was rebuilt from an older checkpoint or from the raft
+	// log alone.
+	Rebuilt = "rebuilt"
+	Damaged = "damaged" // the data cannot be used
 )
 
 // Hash is the HashKV of a revision, with the compaction that it depends on.

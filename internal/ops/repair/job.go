@@ -18,7 +18,7 @@ import (
 type request struct {
 	Kind          string         `json:"kind"` // scrub.State, Divergence or Identity
 	Cluster       base.ClusterID `json:"cluster"`
-	FirstRevision int64          `json:"firstRevision"` // 0: not known
+	FirstRevision int64          `json:"firstRevision"` // 0 if unknown
 	// Member holds the old ID and the name. The leader's first response fills in the rest.
 	Member membership.Member `json:"member"`
 	// Committed is the last entry that the member knows to be committed. Last and LastTerm identify

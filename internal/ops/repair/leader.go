@@ -30,7 +30,7 @@ import (
 // Leader serves the requests under Path on the peer port. It acts only while this member is the leader.
 type Leader struct {
 	Server        *server.Server
-	FirstRevision int64 // 0: not known
+	FirstRevision int64 // 0 if unknown
 	MaxLearners   int
 	Logger        *zap.Logger
 	Guard         *lifecycle.Guard // may be nil

@@ -26,7 +26,7 @@ type Repairs []Repair
 // ReadRepairs returns the repairs recorded in the given file (see Config.File). It returns none if the file
 // cannot be read.
 func ReadRepairs(fsys vfs.FS, file string) Repairs {
-	p, _ := readPosition(fsys, file) // New logs the error
+	p, _ := readPosition(fsys, file) // the error is logged by New
 	return p.Repairs
 }
 

@@ -14,8 +14,10 @@ type Config struct {
 	Fair         bool          // if false, no ticket waits, but limits still apply
 	MaxQueueTime time.Duration // for writes; 0 means no bound. Reads wait until their deadline, as in etcd
 	Processors   int
-	HideKeys     bool  // report rejections without their keys
-	Writes       int64 // for simulations: a fixed window of this many writes, without a reserve; 0 for the default
+	HideKeys     bool // report rejections without their keys
+	// Writes, if nonzero, fixes the window at this many writes and disables the reserve. It is meant for
+	// simulations.
+	Writes int64
 	// OnContention is called by Tick with true when requests start to wait while several clients are active, and
 	// with false ten seconds after that last happened. It must not block. May be nil.
 	OnContention func(bool)

@@ -39,10 +39,11 @@ type queue struct {
 
 // flow is one client in one lane of a gate.
 type flow struct {
-	start   time.Duration // virtual start time
-	index   int           // position in the heap, valid while the flow has lines
-	lines   list.List     // of *line, served round-robin: the lines whose first ticket belongs to this flow
-	running int64         // weight of its tickets that have started and not left
+	start time.Duration // virtual start time
+	index int           // position in the heap, valid while the flow has lines
+	// lines holds each *line whose first ticket belongs to this flow. The lines are served round-robin.
+	lines   list.List
+	running int64 // weight of its tickets that have started and not left
 }
 
 // line holds the waiting tickets of one connection at one gate, in arrival order.

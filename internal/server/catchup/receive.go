@@ -130,7 +130,7 @@ func (m *Manager) Ignore(s *pb.Snapshot) {
 
 func (m *Manager) discardLater(r *Received) {
 	if !m.Life.Go("discard state", func() { m.Discard(r) }) {
-		m.pending.add(r) // Close deletes it
+		m.pending.add(r) // the snapshot is deleted when the manager is closed
 	}
 }
 

@@ -29,7 +29,7 @@ type capture struct {
 }
 
 // errReplaced means that a received snapshot has replaced the captured state.
-var errReplaced = errors.New("another state was installed meanwhile")
+var errReplaced = errors.New("a snapshot was installed while the checkpoint was being written")
 
 // replaced reports whether the captured state is no longer in use. The caller must hold mu or be on the log
 // goroutine.

@@ -77,7 +77,9 @@ func (m *Manager) indexDue(bytes int64, now time.Time) bool {
 		return false
 	case i.settled != nil && i.settled.size == 0: // the last write failed
 		return true
-	case i.size == 0: // the threshold applies only to the first file; a store that has shrunk still replaces its file
+	case i.size == 0:
+		// The threshold applies only to the first index file. A store that has since shrunk below the threshold
+		// still replaces its file.
 		return m.Member.Log().Stats().Records >= m.IndexRecords
 	case i.origin != m.Member.Log().Origin():
 		return true

@@ -218,7 +218,8 @@ func (m *Manager) Run() {
 	m.pace.last = m.Clock.Now()
 	err := m.reserve()
 	if err == nil {
-		err = m.FS.RemoveAll(m.indexFile() + ".tmp") // left by a crash; it may be plaintext
+		// A crash may have left a temporary file behind, and that file may be plaintext.
+		err = m.FS.RemoveAll(m.indexFile() + ".tmp")
 	}
 	if err != nil {
 		m.Member.Failed(err)

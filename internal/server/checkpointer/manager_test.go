@@ -158,7 +158,7 @@ func TestSameCheckpointAgain(t *testing.T) {
 	}
 }
 
-// TestReplacedWhileTaken checks that a checkpoint that was captured before another state was installed is
+// TestReplacedWhileTaken checks that a checkpoint that was captured before a snapshot was installed is
 // not written.
 func TestReplacedWhileTaken(t *testing.T) {
 	f := newFixture(t)

@@ -53,7 +53,9 @@ func (m *Manager) measureDisk() {
 	before := m.free.Load()
 	free, err := m.FS.FreeBytes(m.Dir)
 	if err != nil {
-		free = math.MaxInt64 // unknown; the logs report a full disk
+		// The free space is unknown, so assume that there is enough. Writes to the logs will still report a full
+		// disk.
+		free = math.MaxInt64
 	}
 	for !m.free.CompareAndSwap(before, free) { // if two readings race, keep the lower one
 		before = m.free.Load()

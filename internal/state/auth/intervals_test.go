@@ -16,7 +16,7 @@ import (
 // TestRightsModel compares the intervals type with a brute-force check of each key and permission, and
 // with etcd's interval tree.
 func TestRightsModel(t *testing.T) {
-	var keys, ends [][]byte // all keys of up to three letters; the bounds of ranges
+	var keys, ends [][]byte // all keys of up to three letters, and the range ends
 	letters := []byte{0, 'a', 'b', 'c', 'd'}
 	for _, a := range letters {
 		keys = append(keys, []byte{a})

@@ -56,7 +56,7 @@ func TestTokenOptions(t *testing.T) {
 	f := keys(t)
 	for _, row := range []struct {
 		kind string
-		want error // nil: no error
+		want error // nil if no error is expected
 	}{
 		{"simple", nil}, {"", nil}, {"simple,a=b", nil},
 		{"simple,", errOptions}, {"simple,a", errOptions}, {"simple,a=b=c", errOptions}, {"simple,a=b,a=c", errOptions},

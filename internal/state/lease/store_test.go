@@ -142,7 +142,7 @@ func TestCheckpoint(t *testing.T) {
 		t.Fatalf("left %d of a fresh lease", in.Left())
 	}
 	s.Checkpoint(1, 40)
-	s.Checkpoint(2, 40) // unknown: ignored
+	s.Checkpoint(2, 40) // an unknown lease is ignored
 	if in, _ := s.Lookup(1); in.Remaining != 40 || in.Left() != 40 || in.TTL != 100 {
 		t.Fatalf("Lookup = %+v, want a TTL of 100 with 40 remaining", in)
 	}

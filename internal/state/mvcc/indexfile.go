@@ -37,11 +37,11 @@ const (
 // These are the flags of an entry. A field whose flag is not set has its default value.
 const (
 	indexTombstone = 1 << iota
-	indexSub       // sub; default 0
-	indexCreate    // create; default the main revision
-	indexPuts      // version; default 1
-	indexLease     // lease; default none
-	indexOlds      // older versions; default none
+	indexSub       // the subrevision is present (default 0)
+	indexCreate    // the create revision is present (default: the main revision)
+	indexPuts      // the version is present (default 1)
+	indexLease     // the lease is present (default: none)
+	indexOlds      // older versions are present (default: none)
 	indexFlags     = 1<<iota - 1
 )
 

@@ -96,7 +96,7 @@ func (s *Store) loadIndex(p Position) (last int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	defer x.close() // read only: the error does not matter
+	defer x.close() // the file was only read, so the error does not matter
 	if x.Origin != s.log.Origin() {
 		return 0, errors.New("it belongs to another revision log, because the member has received a snapshot")
 	}

@@ -17,8 +17,8 @@ import (
 )
 
 var (
-	modelSeed  = flag.Uint64("mvcc.seed", 0, "play only this seed of TestModel")
-	modelSeeds = flag.Int("mvcc.seeds", 12, "number of seeds TestModel plays")
+	modelSeed  = flag.Uint64("mvcc.seed", 0, "run only this seed of TestModel")
+	modelSeeds = flag.Int("mvcc.seeds", 12, "number of seeds that TestModel runs")
 )
 
 // TestModel runs random operations on a store and on the model and compares all results, with
@@ -52,7 +52,9 @@ type player struct {
 	*member
 	model *model
 	rnd   *rand.Rand
-	keys  int     // few keys: chains and empty states; many: ranges
+	// keys is the number of distinct keys. A small number exercises long version chains and an empty store, and a
+	// large number exercises ranges.
+	keys  int
 	saved []saved // checkpoints on disk, oldest first, at most two
 	// saving and reclaiming report whether a background goroutine is performing that operation.
 	saving, reclaiming bool

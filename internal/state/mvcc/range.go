@@ -223,7 +223,7 @@ type collector struct {
 	o      *RangeOptions
 	ctx    context.Context
 	plan   plan
-	latest bool // the walk yields whole entries; otherwise only the revision
+	latest bool // whether the walk yields whole entries rather than just revisions
 	// exact means that the count is needed even if it requires a longer walk. Stream chunks do not need it.
 	exact bool
 	list  *locations // if not nil, collects locations instead of reading records
@@ -238,7 +238,7 @@ type collector struct {
 	taken   int64    // number of keys that passed the filters, if the range is not sorted
 	full    bool     // fetchLimit is reached; the walk continues to the next key that passes
 	more    bool     // a key beyond fetchLimit was found, which ends the walk
-	rest    []byte   // at an old revision: start of the keys that are still to be counted
+	rest    []byte   // first key still to be counted, when reading at an old revision
 	kvs     [][]byte // result
 	items   []item   // keys collected for sorting
 	slab    slab     // memory of elements without values

@@ -17,7 +17,9 @@ type item struct {
 	mod   base.Revision
 	num   int64  // the sort key for a numeric target
 	value []byte // the sort key for target VALUE; it points into kv
-	kv    []byte // if known before sorting: the keys-only element, or the whole record for target VALUE
+	// kv is set if it is known before sorting. It holds the keys-only element, or the whole record if the sort
+	// target is VALUE.
+	kv []byte
 }
 
 // addItem adds a key for sorting.

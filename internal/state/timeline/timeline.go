@@ -30,7 +30,7 @@ type Timeline struct {
 }
 
 // Note adds a point. It drops earlier points that contradict it, which happens if the clock was set
-// back or an older state was installed.
+// back or an older snapshot was installed.
 func (t *Timeline) Note(now time.Time, revision int64) {
 	now = now.Truncate(time.Millisecond)
 	t.mu.Lock()

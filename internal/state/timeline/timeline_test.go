@@ -76,7 +76,7 @@ func TestBackwards(t *testing.T) {
 	if p, ok := line.At(at(300)); !ok || p != (Point{at(150), 12}) {
 		t.Errorf("At(300) = %+v, %v; want revision 12 at 150", p, ok)
 	}
-	line.Note(at(400), 7) // an older state was installed
+	line.Note(at(400), 7) // an older snapshot was installed
 	if p, ok := line.At(at(200)); !ok || p.Revision != 5 {
 		t.Errorf("At(200) = %+v, %v; want revision 5", p, ok)
 	}

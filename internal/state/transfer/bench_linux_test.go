@@ -99,7 +99,7 @@ func sendTo(w io.Writer, format string, s *State) error {
 	return WriteDB(context.Background(), w, DBOptions{StorageVersion: "3.7.0"}, s, nil)
 }
 
-// BenchmarkTransfer sends the state through a pipe within this process until it is durable at
+// BenchmarkTransfer sends a snapshot through a pipe within this process until it is durable at
 // the receiver. Then it opens the store.
 func BenchmarkTransfer(b *testing.B) {
 	for _, format := range []string{FormatRecords, FormatDB} {

@@ -130,7 +130,7 @@ func (b *builder) importRecord(rev base.Revision, tombstone bool, payload []byte
 		r.Create, r.Version, r.Lease = kv.CreateRevision, kv.Version, kv.Lease
 	}
 	if r.Create != rev.Main {
-		r.Prev = rev // unknown; see revlog.Meta
+		r.Prev = rev // marks the previous revision as unknown; see revlog.Meta
 	}
 	return b.add(&r)
 }
@@ -224,7 +224,7 @@ type DBOptions struct {
 // one byte (docs/internals/adr/0004).
 const readWeight = 8
 
-// WriteDB sends a state as etcd's database file without a digest, like etcd's raft snapshots. It writes no
+// WriteDB sends a snapshot as etcd's database file without a digest, like etcd's raft snapshots. It writes no
 // temporary file. Instead it reads the records twice: once to plan the layout and once to write them.
 //
 // If the pace function is not nil, it is called before each write with the size of that write, and during

@@ -32,8 +32,8 @@ type Incoming struct {
 
 // Open builds the index and returns the store. This takes one or two seconds per million
 // records, and about 200 bytes of memory per record. Call it in the background, before raft
-// receives the snapshot; installing the store is then only mvcc.Store.Replace. A second call
-// returns the same store.
+// receives the snapshot, so that installing the store takes only a call to mvcc.Store.Replace.
+// Calling Open again returns the same store.
 func (in *Incoming) Open(cfg mvcc.Config) (*mvcc.Store, error) {
 	if in.store != nil {
 		return in.store, nil

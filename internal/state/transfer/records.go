@@ -8,7 +8,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// WriteRecords sends a state as a stream of records. If the pace function is not nil, it is called before each
+// WriteRecords sends a snapshot as a stream of records. If the pace function is not nil, it is called before each
 // write with the size of that write, and may block. Memory use is bounded by the largest record. After an
 // error, or if ctx is canceled, the stream is incomplete, which the receiver detects. The caller should still
 // abort the stream, so that the receiver notices immediately.

@@ -46,7 +46,7 @@ func (n *v2Node) leaf(name, value string) {
 	c.Children, c.Value = nil, value
 }
 
-// MembershipData returns the Data of the snapshot message for a state in FormatDB. etcd 3.5 and
+// MembershipData returns the Data of the snapshot message for a snapshot in FormatDB. etcd 3.5 and
 // 3.6 need it.
 func MembershipData(s *State) ([]byte, error) {
 	st, err := readSections(&s.Checkpoint)

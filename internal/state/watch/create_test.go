@@ -101,7 +101,7 @@ func TestCancel(t *testing.T) {
 		s.Create(CreateRequest{KeyRange: prefix("k"), WatchID: 5})
 		h.write(put("k", "a"))
 		h.settle()
-		s.Cancel(99) // unknown: no response
+		s.Cancel(99) // an unknown watch ID gets no response
 		s.Cancel(0)
 		s.Cancel(0)
 		h.write(put("k", "b"))

@@ -45,7 +45,8 @@ func (h *Hub) matchSomeLocked(events []base.Event) []base.Event {
 		for n < len(events) && events[n].Rev.Main == main {
 			n++
 		}
-		if main > r.upTo+1 { // missing revisions: synced watchers read them from history
+		if main > r.upTo+1 {
+			// Some revisions are missing, so the synced watchers must read them from history.
 			if r.upTo > h.matched {
 				break // first queue the events found so far
 			}

@@ -4,12 +4,14 @@ import "context"
 
 // Response is a WatchResponse without member ID and term.
 type Response struct {
-	WatchID         int64
-	HeaderRevision  int64 // 0 if compaction canceled the watcher
-	Created         bool
-	Canceled        bool
-	Fragment        bool // the next response is a continuation of this response
-	Shared          bool // Events need no copy: they stay charged to the hub until the next response is taken
+	WatchID        int64
+	HeaderRevision int64 // 0 if compaction canceled the watcher
+	Created        bool
+	Canceled       bool
+	Fragment       bool // the next response is a continuation of this response
+	// Shared means that the caller need not copy Events, because they stay charged to the hub until the next
+	// response is taken.
+	Shared          bool
 	CompactRevision int64
 	CancelReason    string
 	// Events are marshaled mvccpb.Event messages. They are immutable and shared, and the caller may retain them.

@@ -35,7 +35,7 @@ type round struct {
 	upTo    int64 // revision that the round has reached
 	bytes   int
 	cost    int
-	broken  bool // a previous value could not be read: the round ends with this revision
+	broken  bool // a previous value could not be read, so the round ends with this revision
 	groups  []*group
 	links   []link
 	touched []chain // groups with events, in the order of their first event

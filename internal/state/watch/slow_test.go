@@ -182,7 +182,7 @@ func TestCompactionHitsOnlyTheSlow(t *testing.T) {
 			h.write(put("k", strings.Repeat("v", 100)))
 			h.receive(fast, 0, int64(i+2), int64(i+2))
 		}
-		h.compact(3) // already queued: nothing is lost
+		h.compact(3) // the events are already queued, so none is lost
 		h.settle()
 		if st := h.hub.Stats(); st.Watchers != 2 {
 			t.Errorf("Stats = %+v, want 2 watchers", st)

@@ -60,7 +60,7 @@ type Stream struct {
 	notFull sync.Cond // signaled when the controls count falls below the limit, and by Close
 
 	mu     sync.Mutex
-	closed bool // written with both locks held: either is enough to read it
+	closed bool // written with both locks held, so either lock is enough to read it
 
 	// Guarded by mu. The fields that every response needs come first.
 	notified      bool   // whether the sender has been notified of queued responses or of Close

@@ -9,7 +9,7 @@ const (
 	unsynced                     // waits for a catch-up worker; in Hub.unsynced
 	scanning                     // in a catch-up pass
 	paused                       // waits for its queue to drain; in Hub.paused
-	starved                      // waits for memory, see pressure.go; in Hub.starved
+	starved                      // waits for memory (see pressure.go); in Hub.starved
 	canceled                     // nothing is queued for it any more
 )
 

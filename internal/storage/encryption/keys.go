@@ -19,13 +19,13 @@ type DataKey struct {
 type Keys struct {
 	mu      sync.RWMutex
 	keys    map[uint32]*DataKey
-	current uint32 // 0: new files are plaintext
+	current uint32 // number of the key for new files, or 0 for plaintext
 	oldest  uint32
 	keyring []byte
 }
 
-// Set replaces the keys. The current argument is the number of the key for new files, or 0 for plaintext.
-// Plaintext files become outdated, as do files whose key number is lower than the oldest argument. FS stores
+// Set replaces the keys. New files use key number current, or are plaintext if current == 0.
+// Plaintext files and files with a key number < oldest become outdated. FS stores
 // the keyring text unencrypted in its files, which is safe because the keys in it are wrapped. Set retains
 // both slices.
 func (k *Keys) Set(keys []DataKey, current, oldest uint32, keyring []byte) {

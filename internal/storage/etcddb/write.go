@@ -36,8 +36,9 @@ const (
 	firstTreePage = 3
 
 	branchEntryBytes = 16
-	maxInlineBytes   = pageBytes / 4 // bbolt's limit: a smaller bucket is stored in its entry of the root bucket
-	maxKeyBytes      = 32 << 10      // bbolt's limit
+	// maxInlineBytes is bbolt's limit for an inline bucket, which is stored inside its entry in the root bucket.
+	maxInlineBytes = pageBytes / 4
+	maxKeyBytes    = 32 << 10 // bbolt's limit
 )
 
 // Plan is the layout of a file. Its memory does not grow with the number of records.

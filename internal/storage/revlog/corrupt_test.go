@@ -170,7 +170,7 @@ func TestShortAndMissingFiles(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		hurt func(disk *memfs.Mem) error
-		want string // in the error; empty if it can be repaired
+		want string // text expected in the error; empty if the damage can be repaired
 	}{
 		{"sealed segment is short", cut(first.ID, first.Bytes-1), "ends here"},
 		{"sealed segment is empty", cut(first.ID, 0), "ends here"},

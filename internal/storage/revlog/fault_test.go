@@ -207,7 +207,7 @@ func TestDeathDuringReclaim(t *testing.T) {
 	if ok, err := m.log.Reclaim(context.Background(), 0, nil); !ok || err != nil {
 		t.Fatalf("Reclaim: %v, %v", ok, err)
 	}
-	m.log.MarkDead(late[0]) // removed already: ignored
+	m.log.MarkDead(late[0]) // ignored, because the record was already removed
 	m.log.Publish().Release()
 	if st := m.log.Stats(); st.DeadRecords != 0 || st.Records != int64(len(m.revs)-3) {
 		t.Fatalf("Stats = %+v, want %d records and no dead ones", st, len(m.revs)-3)

@@ -26,7 +26,7 @@ type Log struct {
 
 	// Locks are taken in this order. mu is never held during disk access.
 	reclaiming turn       // one Reclaim or Rewrite at a time
-	durable    turn       // one SyncTo or finishing at a time; guards segFile.synced, finished
+	durable    turn       // serializes SyncTo and finishing a segment; guards segFile.synced and finished
 	spareMu    sync.Mutex // one creation of spares at a time
 	removing   sync.Mutex // one removal of files at a time
 
@@ -55,7 +55,9 @@ type Log struct {
 		spareTried time.Time
 	}
 
-	wakeup  chan struct{} // holds at most one wake-up: the housekeeper looks for all work itself
+	// wakeup holds at most one token, which is enough because the housekeeper checks for every kind of work each
+	// time it wakes.
+	wakeup  chan struct{}
 	stop    chan struct{}
 	stopped chan struct{}
 	readers sync.WaitGroup // goroutines of readAhead

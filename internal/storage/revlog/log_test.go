@@ -244,7 +244,7 @@ func onEachFS(t *testing.T, f func(t *testing.T, opts Options)) {
 }
 
 // keysOf returns data keys with the given numbers. The last key is used for new files; 0 stands for
-// plaintext. Files whose key number is lower than the oldest argument are outdated. Different members have
+// plaintext. Files with a key number < oldest are outdated. Different members have
 // different secrets for the same key numbers.
 func keysOf(oldest uint32, numbers ...uint32) *encryption.Keys {
 	k := new(encryption.Keys)

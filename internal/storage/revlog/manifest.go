@@ -89,7 +89,7 @@ func ParseManifest(b []byte) (Manifest, error) {
 	}
 	m.NextID = c.Uvarint()
 	n := c.Uvarint()
-	const minBytes = 9 // per segment: each of its numbers takes at least one byte
+	const minBytes = 9 // per segment, because each of its numbers takes at least one byte
 	if c.Bad || n > uint64(len(c.B)/minBytes) {
 		return m, fmt.Errorf("%w: %d segments do not fit", errManifest, n)
 	}

@@ -14,8 +14,8 @@ import (
 // zero value is the empty set. It is immutable.
 type Dead struct {
 	count int64
-	words []uint64 // as captured: a bitmap, without the live records at the end
-	coded []byte   // as parsed and checked; expanded only when the segment is opened
+	words []uint64 // the bitmap of a captured set, without trailing live records
+	coded []byte   // the validated encoding of a parsed set; expanded when the segment is opened
 }
 
 // Count returns the number of dead records.

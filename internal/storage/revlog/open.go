@@ -55,7 +55,7 @@ func Open(opts Options, m Manifest) (*Log, error) {
 	l.run()
 	if err := l.leaveOutdated(); err != nil {
 		_ = l.fail(err)
-		return nil, l.Close() // Close returns the failure
+		return nil, l.Close() // l.Close returns the error recorded above
 	}
 	l.wake() // writes the rebuilt sidecars
 	return l, nil

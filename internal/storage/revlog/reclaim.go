@@ -134,7 +134,8 @@ func (l *Log) chooseRun(set *segmentSet, minDeadShare float64) (run, error) {
 	switch {
 	case from < 0 && tooLarge:
 		return run{}, fmt.Errorf("revlog: not enough free space to rewrite a segment: %w", vfs.ErrNoSpace)
-	case from >= 0 && c.live[from] == 0: // no live record: it is only deleted
+	case from >= 0 && c.live[from] == 0:
+		// The segment has no live records, so it only needs to be deleted.
 	case from >= 0:
 		from, n = c.widen(from)
 	case full: // merging frees almost nothing
@@ -379,7 +380,8 @@ func (l *Log) replace(run []*segment, dead []marks, out *segment) {
 	if out != nil {
 		l.mu.onDisk[out.file.id] = out.file
 	}
-	if l.mu.dropped { // the log was retired: the new segment is not needed
+	if l.mu.dropped {
+		// The log was retired, so the new segment is not needed.
 		if out != nil {
 			l.mu.idle = append(l.mu.idle, out.file)
 		}

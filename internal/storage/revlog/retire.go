@@ -26,7 +26,8 @@ func (l *Log) Retire() (gone <-chan struct{}) {
 // removeRetired does the housekeeping of a retired log. It reports whether everything is
 // deleted.
 func (l *Log) removeRetired() bool {
-	l.spareMu.Lock() // waits for a spare that is being created; no more are created after that
+	// Taking the lock waits for any spare that is being created. No more spares are created after that.
+	l.spareMu.Lock()
 	l.mu.Lock()
 	unused, captured := l.mu.spares, l.mu.captured
 	l.mu.spares, l.mu.captured = nil, nil
@@ -34,7 +35,7 @@ func (l *Log) removeRetired() bool {
 		l.mu.dropped = true
 		clear(l.mu.retained)
 		l.dropSetLocked(l.mu.set)
-		l.mu.set = &segmentSet{refs: 1} // empty: nothing to reclaim
+		l.mu.set = &segmentSet{refs: 1} // an empty set leaves nothing to reclaim
 	}
 	l.mu.Unlock()
 	l.spareMu.Unlock()

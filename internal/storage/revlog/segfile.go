@@ -50,7 +50,7 @@ type segFile struct {
 	id       uint64   // set once
 	name     string   // set once
 	f        vfs.File // set once; closed when refs reaches zero
-	capacity int64    // set once: preallocated length; 0 if the file existed before
+	capacity int64    // preallocated length, or 0 if the file already existed; set once
 	// key is nil if the file is plaintext. It is set before the file has records; Log.mu guards it
 	// until then.
 	key *encryption.FileKey

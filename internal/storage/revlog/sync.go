@@ -45,7 +45,7 @@ func (l *Log) SyncTo(m Manifest) error {
 		return errors.New("revlog: SyncTo without Capture")
 	}
 	l.mu.Unlock()
-	defer v.Release() // runs after the unlock: it may delete files
+	defer v.Release() // may delete files, so it must run after the unlock
 
 	l.durable.take()
 	defer l.durable.give()

@@ -16,7 +16,7 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// keysOf returns data keys 1 to n of a member. New files use the key given by the current argument, and files
+// keysOf returns data keys 1 to n of a member. New files use key number current, and files
 // under older keys are outdated.
 func keysOf(member byte, n, current uint32) *encryption.Keys {
 	k := new(encryption.Keys)

@@ -43,9 +43,9 @@ func TestCreateWritesWhatEtcdWrites(t *testing.T) {
 	}
 }
 
-// TestHeadWrittenByEtcd replays the first half kilobyte of a log written by etcd:
-// conf change, hard states, an empty entry, commands. The same input gives the
-// same bytes here.
+// TestHeadWrittenByEtcd replays the first half kilobyte of a log written by etcd: a configuration
+// change, hard states, an empty entry and commands. It then appends the same records to a new
+// log and checks that the bytes match.
 func TestHeadWrittenByEtcd(t *testing.T) {
 	head := hexFixture(t, "etcd-head.hex")
 	disk := newDisk(t)

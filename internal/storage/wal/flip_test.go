@@ -80,7 +80,8 @@ func TestDamageLeavesFilesAlone(t *testing.T) {
 			w, r, err := Open(opts, Position{})
 			var damage *CorruptError
 			switch {
-			case err == nil: // after the last record: truncated like a torn write
+			case err == nil:
+				// Damage after the last record is truncated like a torn write.
 				must(t, w.Close())
 				wantEntries(t, r.Entries, all)
 				if !bytes.Equal(readFile(t, disk, name), before) {

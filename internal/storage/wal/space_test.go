@@ -158,7 +158,8 @@ func TestSegmentsGrow(t *testing.T) {
 	opts.SegmentBytes, opts.FirstBytes = 128<<10, 8<<10
 	w := mustCreate(t, opts)
 	last := base.Index(0)
-	fill := func() int64 { // until the next segment begins; returns its size
+	// fill appends entries until the next segment begins, and returns that segment's size.
+	fill := func() int64 {
 		for seq := w.tail.seg.seq; w.tail.seg.seq == seq; last++ {
 			must(t, w.Append(state(1, 1, uint64(last)), entriesOf(last+1, last+1, 1, 1000), true))
 		}

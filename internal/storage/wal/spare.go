@@ -43,7 +43,7 @@ const (
 type spare struct {
 	// Set once.
 	opts     Options
-	requests chan request // never full: holds at most one of each kind
+	requests chan request // never full, because it holds at most one request of each kind
 	stop     chan struct{}
 	stopped  chan struct{}
 

@@ -10,7 +10,7 @@ import (
 // location is the position of an entry in its segment. It has no pointer, so the
 // garbage collector does not scan the table.
 type location struct {
-	off8 uint32 // offset of the frame in units of 8 bytes: up to 32 GiB
+	off8 uint32 // offset of the frame in units of 8 bytes, which covers 32 GiB
 	prev chain  // checksum before the entry, so that it can be verified alone
 }
 

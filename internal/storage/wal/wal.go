@@ -63,7 +63,7 @@ type WAL struct {
 	// release serializes ReleaseTo.
 	release struct {
 		sync.Mutex
-		files []string // released, not yet deleted, oldest first; base names
+		files []string // base names of files that are released but not yet deleted, oldest first
 	}
 }
 

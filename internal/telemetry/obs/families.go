@@ -32,7 +32,7 @@ type ServerMetrics struct {
 
 	// The remaining metrics do not exist in etcd.
 	problems        map[string]prometheus.Gauge
-	certificateEnds *prometheus.GaugeVec // endpoint; unix seconds
+	certificateEnds *prometheus.GaugeVec // expiry in Unix seconds, labeled by endpoint
 }
 
 func newServerMetrics(f families) ServerMetrics {
@@ -214,12 +214,12 @@ func newMVCCMetrics(f families) MVCCMetrics {
 		LastCompaction: f.gauge("etcd_debugging_mvcc_db_compaction_last", "Unix time of the last compaction."),
 		IndexCompactionPause: f.histogram(
 			"etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
-			"Time the index was held up by compaction.",
+			"Time for which compaction blocked the index.",
 			exp(.5, 2, 14),
 		),
 		CompactionPause: f.histogram(
 			"etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
-			"Time the store was held up by compaction.",
+			"Time for which compaction blocked the store.",
 			exp(1, 2, 13),
 		),
 		CompactionTotal: f.histogram(

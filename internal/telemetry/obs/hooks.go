@@ -15,7 +15,7 @@ import (
 // building label sets costs more than counting.
 type outcomes struct {
 	child func(kind, success string) prometheus.Observer
-	known sync.Map // kind -> *[2]prometheus.Observer: failed, succeeded
+	known sync.Map // maps a kind to its *[2]prometheus.Observer (failed, succeeded)
 }
 
 func (o *outcomes) observe(kind string, took time.Duration, ok bool) {

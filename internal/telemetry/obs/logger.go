@@ -73,7 +73,8 @@ func NewLog(o LogOptions) (*Log, error) {
 		return nil, err
 	}
 	if slices.Contains(o.Outputs, outJournal) {
-		o.Format = "json" // as in etcd; the journal priority is parsed from the JSON
+		// Use JSON, as etcd does, because the journal priority is parsed from the JSON.
+		o.Format = "json"
 	}
 	encoder, err := newEncoder(o.Format)
 	if err != nil {

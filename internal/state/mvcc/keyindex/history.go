@@ -25,9 +25,11 @@ import (
 // which is its oldest retained record and marks the end of the chain. When more than half of the log is
 // dead, the log is rewritten.
 type history struct {
-	log  []record
-	cuts []recordPos // per slot: the oldest retained record, 0 = the whole chain; nil = all zero
-	dead int         // records in log that are in no chain
+	log []record
+	// cuts holds each slot's oldest retained record, or 0 if the slot's whole chain is retained. A nil slice is
+	// equivalent to all zeros.
+	cuts []recordPos
+	dead int // records in log that are in no chain
 }
 
 // recordPos is the index of a record in a log plus one; 0 is the end of a chain.

@@ -37,10 +37,10 @@ type node struct {
 	block    block // a dir in a leaf; the len(children)-1 separator keys in an inner node
 	children []child
 	gen      uint64
-	side     *side  // leaf: nil if no key needs it
-	body     []byte // leaf: a record for each key, see dir
-	ownFrom  uint16 // leaf: records from this offset on are not shared with another node
-	ownDir   bool   // leaf: block is not shared with another node
+	side     *side  // (leaves only) nil if no key needs it
+	body     []byte // (leaves only) a record for each key; see dir
+	ownFrom  uint16 // (leaves only) records from this offset on are not shared with another node
+	ownDir   bool   // (leaves only) whether this node is the block's sole owner
 	// extremes is computed on demand, and reset to nil when the node changes.
 	extremes atomic.Pointer[extremes]
 }
@@ -56,7 +56,7 @@ type child struct {
 
 // side holds the data that most keys do not need. It belongs to one node.
 type side struct {
-	leases []int64 // per slot, 0 = none; nil = all zero
+	leases []int64 // each slot's lease ID, or 0; nil if no slot has a lease
 	deltas deltas  // slots that replace those in the body
 	history
 }

@@ -67,7 +67,7 @@ func leafCuts(cuts []int, list []splitKey, offset, added int) []int {
 	m := min(middle(list), n-1)
 	switch {
 	case added == n-1:
-		m = n - 1 // ascending inserts: keep the left leaf full
+		m = n - 1 // keys are arriving in ascending order, so keep the left leaf full
 	case added == 0:
 		m = 1
 	}

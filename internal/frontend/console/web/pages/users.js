@@ -8,7 +8,8 @@ export default { title: 'Users & roles', place: 32, hotkey: 'u', View }
 const names = (all = []) => all.length ? all.map((name, i) => html`${i > 0 && ', '}<${Key} text=${name} max="40" />`) : NONE
 
 function View() {
-  const { data, error } = useData('users') // once: each user and role takes an entry of the raft log
+  // Do not poll, because reading each user or role appends an entry to the raft log.
+  const { data, error } = useData('users')
   if (!data) return html`<${Header} name="Users & roles" sentence=${error && 'The users cannot be listed.'} /><${Failure} error=${error} />`
   const { users, roles } = data
   function may(ofRoles = []) {
@@ -26,7 +27,7 @@ function View() {
       : data.only_own ? html`<${Key} text=${users[0].name} /> has ${plural(data.role_count, 'role')}.` : `${plural(data.user_count, 'user')} and ${plural(data.role_count, 'role')}.`}>
       ${!data.enabled ? 'Every client that can connect may read and change everything.' : data.only_own ? 'Only users with the root role can see other users.' : 'Authentication is on: a client may do only what its roles allow.'}<//>
     ${!data.enabled && html`<${Notice} title="Authentication lets you restrict each client to its own keys."
-      command="${users.some(u => u.name === 'root') ? '' : 'etcdctl user add root && '}etcdctl auth enable">Create users for your clients first. Once authentication is on, clients without one are rejected.<//>`}
+      command="${users.some(u => u.name === 'root') ? '' : 'etcdctl user add root && '}etcdctl auth enable">Create users for your clients first. Once authentication is on, clients without credentials are rejected.<//>`}
     ${table('User', users, data.user_count, 'Roles', u => u.roles, u => u.roles)}
     ${table('Role', roles, data.role_count, 'Users', r => users.filter(u => u.roles?.includes(r.name)).map(u => u.name), r => [r.name])}`
 }
