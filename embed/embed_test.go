@@ -109,7 +109,7 @@ experimental-watch-progress-notify-interval: 5000000000
 		}
 		resp, err := client.Get(t.Context(), "a")
 		if err != nil || len(resp.Kvs) != i {
-			t.Fatalf("start %d: %v %v", i, resp, err)
+			t.Fatalf("start %d: Get(a) = %v, %v; want %d keys", i, resp, err, i)
 		}
 		if _, err := client.Put(t.Context(), "a", "1"); err != nil {
 			t.Fatal(err)

@@ -35,7 +35,7 @@ func TestEncryptionKey(t *testing.T) {
 		c.AdvertisePeerUrls = addresses.AdvertisePeerUrls
 		e, err := embed.StartEtcd(c)
 		if err != nil {
-			t.Fatalf("%s: %v", source, err)
+			t.Fatalf("StartEtcd with key source %s: %v", source, err)
 		}
 		<-e.Server.ReadyNotify()
 		e.Close()
@@ -43,7 +43,7 @@ func TestEncryptionKey(t *testing.T) {
 			filepath.Join(dir, "member", "keyring"),
 		); err != nil ||
 			!strings.Contains(string(b), `"key":"id"`) {
-			t.Errorf("%s: keyring %q, error %v", source, b, err)
+			t.Errorf("%s: keyring = %q, %v; want it to name the key \"id\"", source, b, err)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func objects(t *testing.T, name string) map[string]object {
 	for part := range strings.SplitSeq(read(t, name), "\n---\n") {
 		var o object
 		if err := yaml.UnmarshalStrict([]byte(part), &o); err != nil {
-			t.Fatalf("%s: %v", name, err)
+			t.Fatalf("parsing %s: %v", name, err)
 		}
 		if o.APIVersion == "" || o.Kind == "" || o.Metadata.Name == "" {
 			t.Errorf("%s: an object without kind or name:\n%s", name, part)
@@ -68,7 +68,7 @@ func into(t *testing.T, part any, to any) {
 		t.Fatal(err)
 	}
 	if err := yaml.UnmarshalStrict(text, to); err != nil {
-		t.Fatalf("%v in\n%s", err, text)
+		t.Fatalf("parsing YAML: %v\n%s", err, text)
 	}
 }
 
@@ -77,7 +77,7 @@ func into(t *testing.T, part any, to any) {
 func checkContainer(t *testing.T, c container, vars map[string]string) []string {
 	t.Helper()
 	if len(c.Command) == 0 || c.Command[0] != "etcd" {
-		t.Fatalf("the command is %q", c.Command)
+		t.Fatalf("container command = %q, want it to start with etcd", c.Command)
 	}
 	// This is the image tag that `make release` produces.
 	if want := "keelson/etcd:" + config.Version + "-" + config.KeelsonVersion; c.Image != want {
@@ -108,7 +108,7 @@ func checkContainer(t *testing.T, c container, vars map[string]string) []string 
 		want := map[string][]string{"startup": {"/livez", "/readyz"}, "liveness": {"/livez"}, "readiness": {"/readyz"}}[what]
 		if !slices.Contains(want, p.HTTPGet.Path) || names[p.HTTPGet.Port] != 2381 || p.PeriodSeconds == 0 ||
 			p.TimeoutSeconds == 0 {
-			t.Errorf("the %s probe is %+v", what, p)
+			t.Errorf("%s probe = %+v, want one of %q on port 2381, with a period and a timeout", what, p, want)
 		}
 	}
 	data := false
@@ -152,7 +152,7 @@ func TestStaticPod(t *testing.T) {
 		peer-cert-file peer-client-cert-auth peer-key-file peer-trusted-ca-file snapshot-count trusted-ca-file
 		watch-progress-notify-interval`)
 	if !slices.Equal(names, want) {
-		t.Errorf("flags %q, kubeadm passes %q", names, want)
+		t.Errorf("flags = %q, want kubeadm's flags %q", names, want)
 	}
 }
 
@@ -180,11 +180,11 @@ func TestStatefulSet(t *testing.T) {
 	into(t, set.Spec, &spec)
 	// No member is ready until two of the three are running, so all pods must start in parallel.
 	if spec.Replicas != 3 || spec.PodManagementPolicy != "Parallel" || len(spec.Template.Spec.Containers) != 1 {
-		t.Fatalf("%+v", spec)
+		t.Fatalf("spec = %+v, want 3 replicas, the Parallel policy and one container", spec)
 	}
 	label := spec.Selector.MatchLabels["app.kubernetes.io/name"]
 	if label == "" || spec.Template.Metadata.Labels["app.kubernetes.io/name"] != label {
-		t.Errorf("the pods' label is %q", label)
+		t.Errorf("selector label = %q, want a nonempty label that matches the pod template", label)
 	}
 	headless, ok := all["Service/"+spec.ServiceName]
 	if !ok || headless.Spec["clusterIP"] != "None" || headless.Spec["publishNotReadyAddresses"] != true {
@@ -196,7 +196,7 @@ func TestStatefulSet(t *testing.T) {
 	}
 	for _, name := range []string{"Service/etcd", "Service/" + spec.ServiceName} {
 		if selector, _ := all[name].Spec["selector"].(map[string]any); selector["app.kubernetes.io/name"] != label {
-			t.Errorf("%s selects %v", name, selector)
+			t.Errorf("%s has selector %v, want the name label %v", name, selector, label)
 		}
 	}
 	for _, pod := range []string{"etcd-0", "etcd-1", "etcd-2"} { // as Kubernetes names them

@@ -71,7 +71,7 @@ func variables(t *testing.T, name string, uncomment bool) []string {
 		if strings.HasPrefix(line, "ETCD_") {
 			env = append(env, line)
 		} else if line != "" && !strings.HasPrefix(line, "#") {
-			t.Errorf("%s: %q is no variable", name, line)
+			t.Errorf("%s: line %q is neither a variable nor a comment", name, line)
 		}
 	}
 	return env
@@ -103,7 +103,7 @@ func TestUnit(t *testing.T) {
 	// The member listens on loopback only, so the file works unchanged on every machine.
 	for _, at := range slices.Concat(c.Listen.Peer, c.Listen.Client, c.Listen.Metrics) {
 		if !strings.HasPrefix(at.Host, "127.0.0.1:") {
-			t.Errorf("the member listens on %s", at.Host)
+			t.Errorf("the member listens on %s, want 127.0.0.1 only", at.Host)
 		}
 	}
 	for _, kv := range u["Service/Environment"] {

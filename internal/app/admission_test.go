@@ -115,7 +115,7 @@ func TestLimitsFile(t *testing.T) {
 		r, err := stream.Recv()
 		must(t, err)
 		if !strings.Contains(r.CancelReason, step.reason) || step.reason == "" && r.CancelReason != "" {
-			t.Fatalf("watch request %d: %v", i, r)
+			t.Fatalf("watch request %d: response = %v, want cancel reason %q", i, r, step.reason)
 		}
 	}
 	endWatch()
@@ -142,7 +142,7 @@ func TestMemoryLimit(t *testing.T) {
 		},
 	} {
 		if got := memoryLimit(func(name string) ([]byte, error) { return files.ReadFile(name[1:]) }); got != want {
-			t.Errorf("%d, want %d", got, want)
+			t.Errorf("memoryLimit() = %d, want %d", got, want)
 		}
 	}
 }
@@ -187,7 +187,7 @@ func TestAdmissionIsReported(t *testing.T) {
 				t,
 				m,
 			); (err == nil) != (i == 0) {
-				t.Errorf("grant %d: %v", i, err)
+				t.Errorf("lease grant %d: got error %v, want only the first grant to succeed", i, err)
 			}
 		}
 		pass(2 * time.Second)

@@ -40,7 +40,8 @@ func TestStartOnEtcd(t *testing.T) {
 	before := adopttest.Files(t, disk, dataDir+"/member/wal")
 	m := startMember(t, disk)
 	if m.ID() != adopttest.OwnID || m.Server.Machine().KV.Revision() != 21 || len(m.Server.Machine().Leases.All()) != 1 {
-		t.Errorf("member %s: %s", m.ID(), everything(t, m.Server.Machine()))
+		t.Errorf("got member %s, want the adopted member at revision 21 with 1 lease; state:\n%s",
+			m.ID(), everything(t, m.Server.Machine()))
 	}
 	// The quota of the etcd member was exceeded. The operator must disarm the alarm.
 	_, err := request{
@@ -61,7 +62,7 @@ func TestStartOnEtcd(t *testing.T) {
 	}
 	m = startMember(t, disk)
 	if res := get(t, m, "k"); len(res.Kvs) != 1 || len(get(t, m, "key7").Kvs) != 1 {
-		t.Errorf("after another start: %v", res)
+		t.Errorf("after another start: get(k) = %v, want both k and key7 to exist", res)
 	}
 	stopMember(t, m)
 }
@@ -130,7 +131,7 @@ func TestStartOnEtcdWithUsers(t *testing.T) {
 	}
 	get := request{wire.KindRange, &pb.RangeRequest{Key: []byte("key0")}}
 	if _, err := get.send(t.Context(), t, m); !errors.Is(err, errs.ErrUserEmpty) {
-		t.Errorf("a stranger reads: %v", err)
+		t.Errorf("unauthenticated read: got error %v, want ErrUserEmpty", err)
 	}
 	stopMember(t, m)
 }
@@ -151,15 +152,15 @@ func TestLongAdoption(t *testing.T) {
 	now.Advance(adoptionReport)
 	add(1)
 	if asked != 1 || lines.Len() != 0 {
-		t.Errorf("asked %d times, %v", asked, lines.All())
+		t.Errorf("got %d timeout extensions and log lines %v, want 1 and no lines", asked, lines.All())
 	}
 	add(2 << 20)
 	if asked != 2 || lines.Len() != 1 || lines.All()[0].ContextMap()["done"] != "6.3 MB" {
-		t.Errorf("asked %d times, %v", asked, lines.All())
+		t.Errorf("got %d timeout extensions and log lines %v, want 2 and one line with 6.3 MB done", asked, lines.All())
 	}
 	end()
 	if asked != 3 {
-		t.Errorf("asked %d times", asked)
+		t.Errorf("got %d timeout extensions at the end, want 3", asked)
 	}
 }
 
@@ -186,7 +187,7 @@ func TestKillWhileAdopting(t *testing.T) {
 		_, cuts := start(killed, memfs.CrashLose)
 		for j, cut := range cuts {
 			if got, _ := start(cut, memfs.CrashLose); got != want {
-				t.Fatalf("kill %d, power cut %d:\n%s", i, j, diff(got, want))
+				t.Fatalf("the state differs after kill %d and power cut %d:\n%s", i, j, diff(got, want))
 			}
 		}
 	}

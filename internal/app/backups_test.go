@@ -30,7 +30,7 @@ func TestOnDuty(t *testing.T) {
 				return false
 			})
 			if got != (own == c.want) {
-				t.Errorf("%s: member %d: %v", c.name, own, got)
+				t.Errorf("%s: isOnDuty(%d) = %v, want true only for member %v", c.name, own, got, c.want)
 			}
 		}
 	}

@@ -21,7 +21,7 @@ func TestCertificatesThatEnd(t *testing.T) {
 	file, end, err := s.peer.Ends()
 	must(t, err)
 	if days := end.Sub(clock.Real{}.Now()).Hours() / 24; days < 364 || days > 367 {
-		t.Fatalf("ends in %f days", days)
+		t.Fatalf("the certificate expires in %f days, want about 365", days)
 	}
 	registry := prometheus.NewRegistry()
 	m := obs.NewMetrics(registry, obs.MetricsOptions{})

@@ -128,10 +128,10 @@ func checkFound(t *testing.T, seed uint64, f found, states []string) {
 	)
 	m, err := openMember(f.disk, smallSizes, f.adjust)
 	if err != nil {
-		t.Fatalf("%s: %v", at, err)
+		t.Fatalf("%s: opening the member: %v", at, err)
 	}
 	if err := awaitReady(m); err != nil {
-		t.Fatalf("%s: %v", at, err)
+		t.Fatalf("%s: waiting for the member to be ready: %v", at, err)
 	}
 	got := everything(t, m.Server.Machine())
 	ok := false
@@ -147,7 +147,7 @@ func checkFound(t *testing.T, seed uint64, f found, states []string) {
 	}
 	got = everything(t, m.Server.Machine())
 	if err := m.Stop(); err != nil {
-		t.Fatalf("%s: %v", at, err)
+		t.Fatalf("%s: stopping the member: %v", at, err)
 	}
 	if f.step%5 != 0 {
 		return
@@ -160,7 +160,7 @@ func checkFound(t *testing.T, seed uint64, f found, states []string) {
 		t.Fatalf("%s, second start: %v", at, err)
 	}
 	if again := everything(t, m.Server.Machine()); again != got {
-		t.Fatalf("%s, second start:\n%s", at, diff(again, got))
+		t.Fatalf("%s: the state changed after the second start:\n%s", at, diff(again, got))
 	}
 	stopMember(t, m)
 }
@@ -273,7 +273,7 @@ func TestKillThenPowerCut(t *testing.T) {
 				for _, disk := range cuts {
 					m := startSized(t, disk, smallSizes, c.adjust)
 					if res := get(t, m, "after the kill"); len(res.Kvs) != 1 || res.Kvs[0].ModRevision != rev {
-						t.Errorf("revision %d was acknowledged, now %v", rev, res)
+						t.Errorf("want the write acknowledged at revision %d, got %v", rev, res)
 					}
 					stopMember(t, m)
 				}

@@ -144,7 +144,7 @@ func TestNothingIsPlaintext(t *testing.T) {
 			found.watch(disk)
 			m = startSized(t, disk, smallSizes, withKey("env:A"))
 			if got := everything(t, m.Server.Machine()); got != want {
-				t.Fatalf("life %d:\n%s", life, diff(got, want))
+				t.Fatalf("start %d: the state differs from the expected state:\n%s", life, diff(got, want))
 			}
 			stopMember(t, m)
 		}
@@ -172,7 +172,8 @@ func awaitConverted(t *testing.T, m *Member, disk *memfs.Mem, lines *observer.Ob
 	for wait := 0; begun() && !done(); wait++ {
 		if wait > 600 {
 			s, err := reencrypt.Look(disk, datadir.Of(dataDir, ""))
-			t.Errorf("not %s after %d s: %v, %v\n%s", to, wait, s, err, listing(t, disk, dataDir))
+			t.Errorf("the data is still not %s after %d s: status %v, error %v; files:\n%s",
+				to, wait, s, err, listing(t, disk, dataDir))
 			return
 		}
 		pass(time.Second)
@@ -189,7 +190,7 @@ func isConverted(t *testing.T, m *Member, disk *memfs.Mem, to string) {
 		want = keelsonv1.EncryptionStatusResponse_OFF
 	}
 	if status.State != want || status.OutdatedBytes != 0 {
-		t.Errorf("everything is %s: %v", to, status)
+		t.Errorf("after conversion to %s: status = %v, want state %v and no outdated bytes", to, status, want)
 	}
 	if to == "plaintext" {
 		return
@@ -203,7 +204,7 @@ func noPlaintext(t *testing.T, disk *memfs.Mem, text string) {
 	disk = disk.CrashClone(memfs.CrashKeep, 0) // the member may change it
 	for name, content := range adopttest.Files(t, disk, dataDir) {
 		if strings.Contains(content, text) && path.Base(path.Dir(name)) != "etcd" {
-			t.Errorf("%q is in %s", text, name)
+			t.Errorf("found plaintext %q in %s", text, name)
 		}
 	}
 }
@@ -251,7 +252,7 @@ func convertBoth(t *testing.T, idle bool) {
 		}
 		awaitConverted(t, m, disk, lines, step.to)
 		if got := everything(t, m.Server.Machine()); got != states[len(states)-1] {
-			t.Errorf("%s:\n%s", step.to, diff(got, states[len(states)-1]))
+			t.Errorf("conversion to %s changed the state:\n%s", step.to, diff(got, states[len(states)-1]))
 		}
 		disk.OnOp(nil)
 		stopMember(t, m)
@@ -345,7 +346,7 @@ func TestStartErrors(t *testing.T) {
 		before := adopttest.Files(t, disk, "")
 		m, err := openMember(disk, smallSizes, withKey(c.source))
 		if err == nil {
-			t.Errorf("%s: it starts", c.name)
+			t.Errorf("%s: the member started, want an error", c.name)
 			stopMember(t, m)
 			continue
 		}
@@ -362,7 +363,7 @@ func TestStartErrors(t *testing.T) {
 			dataDir,
 		); !strings.Contains(line, c.want) ||
 			!slices.ContainsFunc(says, func(next string) bool { return strings.Contains(line, next) }) {
-			t.Errorf("%s: %s", c.name, line)
+			t.Errorf("%s: failure message = %q, want it to contain %q and one of %q", c.name, line, c.want, says)
 		}
 		if !maps.Equal(before, adopttest.Files(t, disk, "")) {
 			t.Errorf("%s: the failed start has changed something:\n%s", c.name, listing(t, disk, "."))
@@ -477,7 +478,8 @@ func TestAdoptionWithKey(t *testing.T) {
 			withKey("env:B"),
 		); err == nil ||
 			!maps.Equal(before, adopttest.Files(t, disk, "")) {
-			t.Errorf("on a full disk: %v\n%s", err, listing(t, disk, "."))
+			t.Errorf("start on a full disk: got error %v, want a failure that changes no file; files:\n%s",
+				err, listing(t, disk, "."))
 		}
 		disk.SetQuota(0)
 
@@ -540,7 +542,7 @@ func TestConversionOfAFullDisk(t *testing.T) {
 			must(t, awaitReady(m))
 			pass(time.Minute)
 			if got := everything(t, m.Server.Machine()); got != want {
-				t.Errorf("%s:\n%s", source, diff(got, want))
+				t.Errorf("%s: the state differs from the expected state:\n%s", source, diff(got, want))
 			}
 			_, err = request{wire.KindDeleteRange, &pb.DeleteRangeRequest{Key: []byte(source + "0000")}}.send(t.Context(), t, m)
 			must(t, err)

@@ -86,10 +86,10 @@ func TestExport(t *testing.T) {
 		compareKeys(t, tx, ref)
 		meta := tx.Bucket([]byte("meta"))
 		if got := binary.BigEndian.Uint64(meta.Get([]byte("consistent_index"))); got != uint64(m.Server.Applied()) {
-			t.Errorf("consistent index %d, applied %d", got, m.Server.Applied())
+			t.Errorf("consistent_index = %d, want the applied index %d", got, m.Server.Applied())
 		}
 		if got := string(tx.Bucket([]byte("cluster")).Get([]byte("clusterVersion"))); got != "" && got != "3.7.0" {
-			t.Errorf("cluster version %q", got)
+			t.Errorf("exported cluster version = %q, want 3.7.0 or none", got)
 		}
 		leases := tx.Bucket([]byte("lease")).Stats().KeyN
 		if want := ref.machine.Leases.Len(); leases != want {
@@ -99,7 +99,7 @@ func TestExport(t *testing.T) {
 			t.Errorf("%d alarms, want %d", n, want)
 		}
 		if n := tx.Bucket([]byte("members")).Stats().KeyN; n != 1 {
-			t.Errorf("%d members", n)
+			t.Errorf("the export has %d members, want 1", n)
 		}
 		for err := range tx.Check() {
 			t.Error(err)

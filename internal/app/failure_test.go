@@ -130,7 +130,7 @@ func expectLastLine(t *testing.T, p *proc, exit Exit, want string) {
 	lines := strings.Split(strings.TrimSuffix(all, "\n"), "\n")
 	if exit.Code == 0 || !regexp.MustCompile("^etcd: "+want+"$").MatchString(lines[len(lines)-1]) ||
 		strings.Count(all, "\netcd: ") > 1 {
-		t.Errorf("%+v, want %q:\n%s", exit, want, all)
+		t.Errorf("exit = %+v, want a nonzero code and one final error line matching %q; output:\n%s", exit, want, all)
 	}
 }
 

@@ -46,7 +46,7 @@ func TestRaftLogFails(t *testing.T) {
 			select {
 			case err := <-m.Server.Failure():
 				if !errors.Is(err, errBroken) {
-					t.Fatalf("reported %v", err)
+					t.Fatalf("Failure() reported %v, want %v", err, errBroken)
 				}
 			case <-time.After(patience):
 				t.Fatal("the failure is not reported")
@@ -62,7 +62,7 @@ func TestRaftLogFails(t *testing.T) {
 			m = startSized(t, disk.CrashClone(memfs.CrashLose, 0), Sizes{}, nil)
 			for i := range 20 {
 				if len(get(t, m, fmt.Sprint("k", i)).Kvs) != 1 {
-					t.Fatalf("k%d is gone", i)
+					t.Fatalf("key k%d is missing", i)
 				}
 			}
 			if len(get(t, m, "lost").Kvs) != 0 {
@@ -147,7 +147,7 @@ func startsWithoutNewest(t *testing.T, disk *memfs.Mem, adjust func(*config.Conf
 		must(t, broken.Corrupt(newest, off, 0x40))
 		m := startSized(t, broken, smallSizes, adjust)
 		if got := everything(t, m.Server.Machine()); got != want {
-			t.Fatalf("byte %d flipped:\n%s", off, diff(got, want))
+			t.Fatalf("the state changed after byte %d was flipped:\n%s", off, diff(got, want))
 		}
 		put(t, m, "continues", "v")
 		stopMember(t, m)
@@ -204,7 +204,7 @@ func breakAfterRewrite(t *testing.T, source string) {
 	}
 	stopMember(t, m)
 	if after := checkpoints(t, disk); len(after) != 2 || after[0] != before[len(before)-1] {
-		t.Fatalf("checkpoints %v after %v", after, before)
+		t.Fatalf("checkpoints = %v, want two, starting with the last of %v", after, before)
 	}
 	startsWithoutNewest(t, disk, adjust)
 }
@@ -220,7 +220,7 @@ func TestRaftLogGone(t *testing.T) {
 			must(t, disk.RemoveAll(path.Join(dataDir, "member", dir)))
 		}
 		if _, err := openMember(disk, Sizes{}, nil); err == nil || !strings.Contains(err.Error(), "no raft log") {
-			t.Fatalf("without %v: %v", gone, err)
+			t.Fatalf("opening the member without %v: got error %v, want \"no raft log\"", gone, err)
 		}
 	}
 }
@@ -236,7 +236,7 @@ func TestSmallDisk(t *testing.T) {
 			put(t, m, fmt.Sprint("k", i), "v")
 		}
 		if used := disk.UsedBytes(); used > size/4 {
-			t.Errorf("%d bytes are used", used)
+			t.Errorf("UsedBytes() = %d, want at most %d", used, size/4)
 		}
 		stopMember(t, m)
 	}
@@ -285,10 +285,10 @@ func fillDisk(t *testing.T, source string) {
 		}
 	}
 	if !errors.Is(err, errs.ErrNoSpace) {
-		t.Fatalf("after %d writes: %v", stored, err)
+		t.Fatalf("after %d writes: got error %v, want ErrNoSpace", stored, err)
 	}
 	if stored < 50 {
-		t.Fatalf("only %d writes fitted", stored)
+		t.Fatalf("%d writes succeeded before the disk was full, want at least 50", stored)
 	}
 	if a := m.Server.Alarms(); len(a) != 0 {
 		t.Fatalf("a full disk raised %v; it clears by itself", a)
@@ -333,7 +333,7 @@ func fillDisk(t *testing.T, source string) {
 	stopMember(t, m)
 	m = startSized(t, disk, sizes, withKey(source))
 	if got := everything(t, m.Server.Machine()); got != want {
-		t.Fatalf("after a restart:\n%s", diff(got, want))
+		t.Fatalf("the state changed after a restart:\n%s", diff(got, want))
 	}
 	stopMember(t, m)
 
@@ -368,12 +368,13 @@ func TestLongFullDisk(t *testing.T) {
 		_, err = put.send(t.Context(), t, m)
 	}
 	if !errors.Is(err, errs.ErrNoSpace) {
-		t.Fatal(err, failureOf(m))
+		t.Fatalf("got error %v, want ErrNoSpace; member failure: %v", err, failureOf(m))
 	}
 	for i := range 20_000 {
 		gone := request{wire.KindDeleteRange, &pb.DeleteRangeRequest{Key: fmt.Appendf(nil, "missing%d", i)}}
 		if _, err := gone.send(t.Context(), t, m); err != nil {
-			t.Fatalf("delete %d on a full disk: %v, %v\n%s", i, err, failureOf(m), listing(t, disk, "."))
+			t.Fatalf("delete %d on a full disk: %v; member failure: %v; files:\n%s",
+				i, err, failureOf(m), listing(t, disk, "."))
 		}
 	}
 	stopMember(t, m)
@@ -406,7 +407,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 		_, err = q(stored).send(t.Context(), t, m)
 	}
 	if !errors.Is(err, errs.ErrNoSpace) {
-		t.Fatalf("after %d writes: %v", stored, err)
+		t.Fatalf("after %d writes: got error %v, want ErrNoSpace", stored, err)
 	}
 	all := &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
 	for _, r := range []request{
@@ -417,7 +418,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 		},
 	} {
 		if _, err := r.send(t.Context(), t, m); !errors.Is(err, errs.ErrNoSpace) {
-			t.Fatalf("%v on a full disk: %v, %v", r, err, failureOf(m))
+			t.Fatalf("%v on a full disk: got error %v, want ErrNoSpace; member failure: %v", r, err, failureOf(m))
 		}
 	}
 
@@ -432,7 +433,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 			_, err = r.send(deadline, t, m)
 		}
 		if err != nil {
-			t.Fatalf("%s: %v, %v\n%s", what, err, failureOf(m), listing(t, disk, "."))
+			t.Fatalf("%s: %v; member failure: %v; files:\n%s", what, err, failureOf(m), listing(t, disk, "."))
 		}
 	}
 	for from := 0; from < stored; from += 50 {
@@ -504,7 +505,7 @@ func TestQuotaOfCompactedHistory(t *testing.T) {
 				t.Helper()
 				q := request{wire.KindPut, &pb.PutRequest{Key: fmt.Appendf(nil, "k%04d", i), Value: make([]byte, value)}}
 				if _, err := q.send(t.Context(), t, m); err != nil {
-					t.Fatalf("%v, %+v", err, m.Server.Log().Stats())
+					t.Fatalf("request failed: %v; log stats: %+v", err, m.Server.Log().Stats())
 				}
 			}
 			for i := range c.keys {
@@ -519,11 +520,11 @@ func TestQuotaOfCompactedHistory(t *testing.T) {
 					}
 				}
 				if st := m.Server.Log().Stats(); st.Bytes > quota*5/4 {
-					t.Fatalf("after %d updates: %+v", i, st)
+					t.Fatalf("after %d updates: log stats = %+v, want at most %d bytes", i, st, quota*5/4)
 				}
 			}
 			if a := m.Server.Alarms(); len(a) != 0 {
-				t.Fatalf("alarms %v", a)
+				t.Fatalf("Alarms() = %v, want none", a)
 			}
 			stopMember(t, m)
 		})
@@ -552,7 +553,7 @@ func TestQuota(t *testing.T) {
 	}
 	alarms := m.Server.Alarms()
 	if len(alarms) != 1 || alarms[0].Member != m.ID() || alarms[0].Kind.String() != "NOSPACE" {
-		t.Fatalf("alarms %v", alarms)
+		t.Fatalf("Alarms() = %v, want one NOSPACE alarm for this member", alarms)
 	}
 	rev := m.Server.Header().Revision
 	for _, ok := range []request{
@@ -561,14 +562,14 @@ func TestQuota(t *testing.T) {
 		{wire.KindRange, &pb.RangeRequest{Key: []byte("k")}},
 	} {
 		if _, err := ok.send(t.Context(), t, m); err != nil {
-			t.Fatalf("%v: %v", ok, err)
+			t.Fatalf("request %v: got error %v, want success despite the alarm", ok, err)
 		}
 	}
 	if _, err := m.Server.Defragment(t.Context(), &pb.DefragmentRequest{}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err = q.send(t.Context(), t, m); !errors.Is(err, errs.ErrNoSpace) {
-		t.Fatalf("before disarming: %v", err)
+		t.Fatalf("before disarming the alarm: got error %v, want ErrNoSpace", err)
 	}
 	off := request{
 		wire.KindAlarm,
@@ -578,7 +579,7 @@ func TestQuota(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err = q.send(t.Context(), t, m); err != nil {
-		t.Fatalf("after disarming: %v", err)
+		t.Fatalf("after disarming the alarm: got error %v, want success", err)
 	}
 	stopMember(t, m)
 }
@@ -618,7 +619,7 @@ func TestTooManyOpenFiles(t *testing.T) {
 	}
 	m = startSized(t, disk, smallSizes, nil)
 	if got := everything(t, m.Server.Machine()); got != want {
-		t.Error(diff(got, want))
+		t.Errorf("the state differs from the expected state:\n%s", diff(got, want))
 	}
 	stopMember(t, m)
 }

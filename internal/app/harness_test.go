@@ -158,7 +158,7 @@ func (r request) send(ctx context.Context, t testing.TB, m *Member) (resp []byte
 	case wire.KindAlarm:
 		_, err = s.Alarm(ctx, r.msg.(*pb.AlarmRequest))
 	default:
-		t.Fatalf("no client sends kind %d", r.kind)
+		t.Fatalf("unsupported request kind %d", r.kind)
 	}
 	if f != nil && err == nil {
 		resp = bytes.Clone(f.Bytes())

@@ -13,11 +13,11 @@ func TestRestart(t *testing.T) {
 	fs := memfs.NewMem()
 	m := startMember(t, fs)
 	if m.ID().String() != "8e9e05c52164694d" {
-		t.Fatalf("member ID %s", m.ID())
+		t.Fatalf("ID() = %s, want 8e9e05c52164694d", m.ID())
 	}
 	for i := range 100 {
 		if rev := put(t, m, fmt.Sprintf("k%02d", i%10), fmt.Sprint(i)); rev != int64(i+2) {
-			t.Fatalf("put %d got revision %d", i, rev)
+			t.Fatalf("put %d returned revision %d, want %d", i, rev, i+2)
 		}
 	}
 	must(t, m.Stop())
@@ -32,7 +32,7 @@ func TestRestart(t *testing.T) {
 
 	m = startMember(t, crashed)
 	if got := get(t, m, "k07"); len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "after" || got.Header.Revision != 102 {
-		t.Fatalf("after a power cut: %v", got)
+		t.Fatalf("get(k07) after a power cut = %v, want the value \"after\" and revision 102", got)
 	}
 	must(t, m.Stop())
 }

@@ -158,10 +158,11 @@ func TestExitsBeforeLogging(t *testing.T) {
 			t.Errorf("%v: got %+v, want exit code %d", row.args, exit, row.code)
 		}
 		if !strings.HasPrefix(p.stdout.String(), row.stdout) || !strings.HasPrefix(p.stderr.String(), row.stderr) {
-			t.Errorf("%v: stdout %q stderr %q", row.args, p.stdout.String(), p.stderr.String())
+			t.Errorf("%v: stdout %q, stderr %q; want prefixes %q and %q",
+				row.args, p.stdout.String(), p.stderr.String(), row.stdout, row.stderr)
 		}
 		if p.started != nil {
-			t.Errorf("%v: started", row.args)
+			t.Errorf("%v: the member started, want an exit before startup", row.args)
 		}
 	}
 }
@@ -212,7 +213,7 @@ func TestSignalDuringRepair(t *testing.T) {
 		return nil, ctx.Err()
 	})
 	if exit != (Exit{Signal: syscall.SIGTERM}) || strings.Contains(p.stderr.String(), "fatal") {
-		t.Errorf("%+v\n%s", exit, p.stderr.String())
+		t.Errorf("exit = %+v, want SIGTERM and no fatal log line; stderr:\n%s", exit, p.stderr.String())
 	}
 }
 
@@ -270,7 +271,7 @@ func TestSecretsAreHidden(t *testing.T) {
 		t.Fatal("the member has no password")
 	}
 	if strings.Contains(p.stderr.String(), "s3cret") || slices.Contains(p.args, "s3cret") {
-		t.Errorf("%q\n%s", p.args, p.stderr.String())
+		t.Errorf("the secret is visible in the arguments %q or in stderr:\n%s", p.args, p.stderr.String())
 	}
 }
 
@@ -288,7 +289,8 @@ func TestOpenDataDir(t *testing.T) {
 			`recommended permission is \"-rwx------\"`,
 		); got != warns &&
 			runtime.GOOS != "windows" {
-			t.Errorf("mode %v: %v\n%s", mode, got, p.stderr.String())
+			t.Errorf("mode %v: permission warning logged = %v, want %v; stderr:\n%s",
+				mode, got, warns, p.stderr.String())
 		}
 	}
 }
@@ -305,19 +307,20 @@ func TestSignal(t *testing.T) {
 		p.sys.PID = row.pid
 		p.signals <- syscall.SIGTERM
 		if exit := p.run(); exit != row.want {
-			t.Errorf("pid %d: %+v", row.pid, exit)
+			t.Errorf("pid %d: exit = %+v, want %+v", row.pid, exit, row.want)
 		}
 		got := p.messages(t)
 		if !p.member.closed || !has(got, "info received signal; shutting down") ||
 			!has(got, "info successfully notified init daemon") ||
 			!has(got, "info Initialize and start etcd server") {
-			t.Errorf("%v %q", p.member.closed, got)
+			t.Errorf("member closed = %v, log = %q; want true and the startup, notify and shutdown lines",
+				p.member.closed, got)
 		}
 		if !strings.Contains(p.stderr.String(), `"signal":"terminated"`) {
-			t.Error(p.stderr.String())
+			t.Errorf("the log does not name the signal \"terminated\":\n%s", p.stderr.String())
 		}
 		if len(p.notified) != 1 || p.notified[0] != "READY=1" {
-			t.Errorf("notified %v", p.notified)
+			t.Errorf("notifications = %v, want [READY=1]", p.notified)
 		}
 		if p.started.DataDir != "n.etcd" {
 			t.Errorf("data directory = %q, want n.etcd", p.started.DataDir)
@@ -345,7 +348,7 @@ func TestWelcome(t *testing.T) {
 		"Try in another terminal: " + filepath.Join("bin", "etcdctl") + " put greeting hello\n" +
 		"Read on: docs/reference/etcdctl.md\n"
 	if got := p.stderr.String(); exit.Signal != syscall.SIGTERM || got != want {
-		t.Errorf("%+v\n%s", exit, got)
+		t.Errorf("exit = %+v, stderr:\n%s\nwant SIGTERM and:\n%s", exit, got, want)
 	}
 }
 
@@ -353,7 +356,7 @@ func TestNoHandlerBeforeReady(t *testing.T) {
 	p := newProc()
 	p.member.ready = nil
 	p.member.done = closedChan()
-	p.sys.Signals = func() <-chan syscall.Signal { t.Error("installed"); return nil }
+	p.sys.Signals = func() <-chan syscall.Signal { t.Error("signal handler installed too early"); return nil }
 	if exit := p.run(); exit != (Exit{Code: 1}) || len(p.notified) != 0 {
 		t.Errorf("got %+v and notifications %v, want exit code 1 and none", exit, p.notified)
 	}
@@ -364,7 +367,7 @@ func TestStoppedItself(t *testing.T) {
 	p.member.done = make(chan struct{})
 	p.sys.Notify = func(string) error { close(p.member.done); return errors.New("no daemon") }
 	if exit := p.run(); exit != (Exit{}) {
-		t.Errorf("removed: %+v", exit)
+		t.Errorf("exit of a removed member = %+v, want a clean exit", exit)
 	}
 	if got := p.messages(t); !has(got, "error failed to notify systemd for readiness") {
 		t.Errorf("the log lacks the failed notification: %q", got)
@@ -433,6 +436,7 @@ func TestDefaultHost(t *testing.T) {
 	followed := !strings.Contains(p.started.Cluster.Initial, "localhost")
 	if has(got, "info detected default host for advertise") != followed ||
 		has(got, "info failed to detect default host") == followed {
-		t.Errorf("%s %q", p.started.Cluster.Initial, got)
+		t.Errorf("initial cluster %s does not agree with the default host log lines in %q",
+			p.started.Cluster.Initial, got)
 	}
 }

@@ -59,7 +59,7 @@ func (r *reference) apply(q request) error {
 		func(uint64) bool { return false },
 	)
 	if err != nil {
-		r.t.Fatalf("%v: %v", q, err)
+		r.t.Fatalf("request %v failed: %v", q, err)
 	}
 	r.machine.KV.Publish()
 	return res.Err

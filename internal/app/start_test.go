@@ -25,7 +25,7 @@ func TestTooManyLearners(t *testing.T) {
 	stopMember(t, m)
 	_, err = openMember(fs, Sizes{}, func(c *config.Config) { c.Cluster.MaxLearners = 0 })
 	if err == nil || !strings.Contains(err.Error(), "membership: too many learner members in cluster") {
-		t.Fatalf("started: %v", err)
+		t.Fatalf("openMember() = %v, want a \"too many learner members\" error", err)
 	}
 	m = startMember(t, fs) // the failed startup has released its locks
 	stopMember(t, m)
@@ -45,7 +45,7 @@ func TestDefragmentAtStart(t *testing.T) {
 	must(t, err)
 	before := m.Server.Log().Stats()
 	if before.Bytes-before.LiveBytes < 1<<20 {
-		t.Fatalf("nothing to give back: %+v", before)
+		t.Fatalf("log stats = %+v, want at least 1 MiB to reclaim", before)
 	}
 	stopMember(t, m)
 	m = startSized(t, fs, Sizes{}, func(c *config.Config) { c.Storage.BootstrapDefragMB = 1 })
@@ -53,7 +53,7 @@ func TestDefragmentAtStart(t *testing.T) {
 	for dead := before.Bytes; dead >= 1<<20; {
 		select {
 		case <-late:
-			t.Fatalf("%d bytes are still dead", dead)
+			t.Fatalf("timed out with %d dead bytes not yet reclaimed", dead)
 		default:
 			runtime.Gosched()
 		}

@@ -51,7 +51,7 @@ func TestNoTLSAskedFor(t *testing.T) {
 	cfg.ClientTLS = config.TLSFiles{CertFile: "missing", KeyFile: "missing", ClientCertAuth: true}
 	s, lines, err := opened(memfs.NewMem(), cfg)
 	if err != nil || s.client != nil || s.peer == nil || s.peer.Showing() {
-		t.Fatalf("%+v %v", s, err)
+		t.Fatalf("got TLS state %+v, %v; want no client TLS, and peer TLS without a certificate", s, err)
 	}
 	want := `scheme is http or unix while key and cert files are present; ignoring key and cert files http://127.0.0.1:1
 scheme is http or unix while --client-cert-auth is enabled; ignoring client cert auth for this URL http://127.0.0.1:1
@@ -69,7 +69,7 @@ func TestAutoTLSSides(t *testing.T) {
 	cfg.ClientTLS.Auto, cfg.PeerTLS.Auto, cfg.PeerTLS.ClientCertAuth = true, true, true
 	s, lines, err := opened(fs, cfg)
 	if err != nil || !s.client.Showing() || !s.peer.Client().InsecureSkipVerify {
-		t.Fatalf("%+v %v", s, err)
+		t.Fatalf("got TLS state %+v, %v; want a client certificate and no verification of peers", s, err)
 	}
 	want := `automatically generate certificates
 created key file
@@ -94,14 +94,14 @@ scheme is http or unix while key and cert files are present; ignoring key and ce
 		t.Error("members need an address")
 	}
 	if got := s.forPeers(bound{secure: true}, cfg.PeerTLS).Config.NextProtos; len(got) != 0 {
-		t.Errorf("members are offered %v", got)
+		t.Errorf("NextProtos for peers = %v, want none", got)
 	}
 
 	// Explicitly configured files take precedence over generated files. Here we configure the files generated above.
 	cfg.ClientTLS.CertFile, cfg.ClientTLS.KeyFile = dataDir+"/fixtures/client/cert.pem", dataDir+"/fixtures/client/key.pem"
 	_, lines, err = opened(fs, cfg)
 	if err != nil || !strings.Contains(lines, "ignoring client auto TLS since certs given\nstarting with client TLS\n") {
-		t.Errorf("%s%v", lines, err)
+		t.Errorf("got log %q, %v; want auto TLS to be ignored in favor of the given certificates", lines, err)
 	}
 
 	cfg.TLS.SelfSignedYears = 0
@@ -110,7 +110,7 @@ scheme is http or unix while key and cert files are present; ignoring key and ce
 		cfg,
 	); err == nil ||
 		!strings.HasPrefix(lines, "failed to get peer self-signed certs\n") {
-		t.Errorf("%s%v", lines, err)
+		t.Errorf("got log %q, %v; want a failure to get the peer's self-signed certificates", lines, err)
 	}
 }
 

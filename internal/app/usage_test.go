@@ -46,7 +46,7 @@ func usageMetrics(t *testing.T) {
 			found = found || f.GetName() == "keelson_keyspace_keys"
 		}
 		if found != on {
-			t.Errorf("--usage-metrics=%v: metrics %v", on, found)
+			t.Errorf("--usage-metrics=%v: metrics exported = %v, want %v", on, found, on)
 		}
 		who := activity{m}
 		if _, err := who.Top(t.Context(), &keelsonv1.TopRequest{}); (err == nil) != on {

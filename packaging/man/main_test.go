@@ -22,7 +22,7 @@ func TestPages(t *testing.T) {
 	cmd := exec.Command("go", "build", "-trimpath", "-o", bin+string(filepath.Separator), "../../cmd/...")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if text, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, text)
+		t.Fatalf("%s failed: %v\n%s", cmd, err, text)
 	}
 	if err := run(bin, out); err != nil {
 		t.Fatal(err)
@@ -110,6 +110,6 @@ func checkHelp(t *testing.T, bin, name string, words []string) {
 
 func TestEscape(t *testing.T) {
 	if got := escape(".a\\b --c\n'd"); got != "\\&.a\\eb \\-\\-c\n\\&'d" {
-		t.Errorf("escape returned %q", got)
+		t.Errorf("escape() = %q, want backslashes, hyphens and leading control characters escaped", got)
 	}
 }

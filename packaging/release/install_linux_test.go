@@ -60,7 +60,7 @@ func TestInstalled(t *testing.T) {
 	defer runtime.UnlockOSThread()
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("%s failed: %v\n%s", cmd, err, out)
 	}
 }
 
@@ -167,17 +167,17 @@ func (s system) serves(t *testing.T, dir string, command ...string) {
 	select {
 	case text := <-ready:
 		if !strings.Contains(text, "READY=1") {
-			t.Errorf("the member reports %q", text)
+			t.Errorf("the member notified %q, want READY=1", text)
 		}
 	case err := <-ended:
-		t.Fatalf("the member ended: %v\n%s", err, log.String())
+		t.Fatalf("the member exited before it was ready: %v\n%s", err, log.String())
 	}
 	bin := filepath.Dir(command[0])
 	if got := s.run(t, bin+"/etcdctl", "put", "greeting", "hello"); got != "OK\n" {
-		t.Errorf("put: %q", got)
+		t.Errorf("etcdctl put printed %q, want OK", got)
 	}
 	if got := s.run(t, bin+"/etcdctl", "get", "--print-value-only", "greeting"); got != "hello\n" {
-		t.Errorf("get: %q", got)
+		t.Errorf("etcdctl get printed %q, want hello", got)
 	}
 	s.run(t, bin+"/etcdutl", "version")
 	if err := member.Process.Signal(syscall.SIGTERM); err != nil {
@@ -228,7 +228,7 @@ func installDebian(t *testing.T, r release) {
 	mount(t, "tmpfs", s.root+"/run", "tmpfs", 0, "")
 	packed, err := filepath.Glob(filepath.Join(r.dist, "*.deb"))
 	if err != nil || len(packed) != 1 {
-		t.Fatalf("packages %q, %v", packed, err)
+		t.Fatalf("Glob(*.deb) = %q, %v; want one package", packed, err)
 	}
 	if err := create(
 		s.root+"/keelson.deb",
@@ -279,7 +279,7 @@ func installDebian(t *testing.T, r release) {
 	}()
 	member.serves(t, "/", "/usr/bin/etcd")
 	if text := <-logged; !strings.Contains(text, "PRIORITY=") {
-		t.Errorf("the journal gets %q", text)
+		t.Errorf("the journal received %q, want a PRIORITY field", text)
 	}
 
 	// A modified configuration file must be preserved, and so must the data.

@@ -43,14 +43,14 @@ func TestSameBytes(t *testing.T) {
 			cmd := exec.Command(tool, "--check", "--strict", "SHA256SUMS")
 			cmd.Dir = r.dist
 			if out, err := cmd.CombinedOutput(); err != nil {
-				t.Errorf("%v\n%s", err, out)
+				t.Errorf("%s failed: %v\n%s", cmd, err, out)
 			}
 		}
 		inArchive(t, filepath.Join(r.dist, "keelson-0.0.1-windows-amd64.zip"))
 		validImages(t, filepath.Join(r.dist, "keelson-0.0.1-image.tar"))
 	}
 	if sums[0] != sums[1] {
-		t.Errorf("first:\n%ssecond:\n%s", sums[0], sums[1])
+		t.Errorf("the checksums of two builds differ; first:\n%ssecond:\n%s", sums[0], sums[1])
 	}
 }
 
@@ -96,7 +96,7 @@ func unpack(t *testing.T, from io.ReadCloser, dir string) {
 	cmd := exec.Command("tar", "-xp", "-C", dir)
 	cmd.Stdin = from
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("%s failed: %v\n%s", cmd, err, out)
 	}
 }
 

@@ -49,7 +49,7 @@ func TestNamedFilesExist(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(known) < 100 || len(texts) < 30 {
-		t.Fatalf("%d names and %d texts found", len(known), len(texts))
+		t.Fatalf("found %d names and %d texts, want at least 100 and 30", len(known), len(texts))
 	}
 	for in, text := range texts {
 		for _, m := range sourceFile.FindAllStringSubmatch(text, -1) {

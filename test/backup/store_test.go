@@ -201,7 +201,7 @@ func TestS3(t *testing.T) {
 	c := content(t, 330, 100_000)
 	m := back(t, r, c, 301, 331)
 	if m.StoredBytes < 28<<20 {
-		t.Errorf("the base has %d bytes", m.StoredBytes)
+		t.Errorf("StoredBytes of the base = %d, want at least 28 MiB", m.StoredBytes)
 	}
 	reader, err := backup.NewReader(t.Context(), s, ids)
 	must(t, err)
@@ -218,12 +218,12 @@ func TestS3(t *testing.T) {
 	must(t, err)
 	must(t, p.Write(t.Context(), &want))
 	if !bytes.HasPrefix(got.Bytes(), want.Bytes()) {
-		t.Errorf("%d bytes came back of %d", got.Len(), want.Len())
+		t.Errorf("the %d restored bytes do not start with the %d original bytes", got.Len(), want.Len())
 	}
 	must(t, state.Close())
 	other := backup.Repository{Store: s, Cluster: 0xdef}
 	if err := other.Claim(t.Context()); err == nil || !strings.Contains(err.Error(), "belongs to cluster abc") {
-		t.Errorf("another cluster: %v", err)
+		t.Errorf("Claim() by another cluster = %v, want \"belongs to cluster abc\"", err)
 	}
 }
 
@@ -246,7 +246,7 @@ func TestPermissions(t *testing.T) {
 		})
 		var missing *backup.PermissionError
 		if err := r.Check(t.Context()); !errors.As(err, &missing) || missing.Permission != permission {
-			t.Errorf("without %s: %v", permission, err)
+			t.Errorf("Check() without %s = %v, want an error naming that permission", permission, err)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func etcdBinary(t *testing.T, version string) string {
 	}
 	path, err := exec.LookPath(name)
 	if err != nil {
-		t.Fatalf("%s: %v", variable, err)
+		t.Fatalf("looking up the program for %s: %v", variable, err)
 	}
 	return path
 }

@@ -43,6 +43,6 @@ func TestSaved(t *testing.T) {
 	v := witness.Check(r, dir)
 	t.Log(v.Summary(r))
 	if len(v.Problems) > 0 {
-		t.Errorf("%s", v)
+		t.Errorf("the recorded history has problems: %s", v)
 	}
 }

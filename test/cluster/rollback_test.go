@@ -45,7 +45,7 @@ func TestMigrationRollback(t *testing.T) {
 			check := func(err error) {
 				t.Helper()
 				if err != nil {
-					t.Fatalf("%v\n%s", err, m.logTail(3000))
+					t.Fatalf("unexpected error: %v\nend of the member's log:\n%s", err, m.logTail(3000))
 				}
 			}
 			client := c.client(m)

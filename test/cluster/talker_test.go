@@ -128,7 +128,7 @@ func startTalker(t *testing.T, n network, i int) *talker {
 		w.conn, err = n.dial(ctx, at.clientAddr)
 		return err
 	}); err != nil {
-		t.Fatalf("%v: %s", err, &said)
+		t.Fatalf("connecting to the member: %v; output: %s", err, &said)
 	}
 	t.Cleanup(func() { w.conn.Close() })
 	w.lines = bufio.NewReader(w.conn)

@@ -329,7 +329,7 @@ func sameTree(t *testing.T, got, want string) {
 	}
 	names := files(want)
 	if have := files(got); !slices.Equal(have, names) {
-		t.Fatalf("%s holds %q, %s %q", got, have, want, names)
+		t.Fatalf("%s contains %q, want the same files as %s: %q", got, have, want, names)
 	}
 	for _, name := range names {
 		a, err1 := os.ReadFile(got + name)

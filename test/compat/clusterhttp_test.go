@@ -126,7 +126,7 @@ func (p *pair) sameSeries(t *testing.T, at string) {
 	var only []string
 	// Some series appear only after a peer has been probed for the first time.
 	if waitFor("the same metrics", func() bool { only = p.oneSided(at); return len(only) == 0 }) != nil {
-		t.Errorf("%s: %s", at, strings.Join(only, "\n"))
+		t.Errorf("%s: metrics that only one side exports:\n%s", at, strings.Join(only, "\n"))
 	}
 }
 

@@ -285,11 +285,11 @@ func TestStepsRoundTrip(t *testing.T) {
 	want := "7:1,2,5;8:0;7:3"
 	steps, err := parseSteps(want)
 	if err != nil || formatSteps(steps) != want {
-		t.Fatalf("%v, %v, want %s", formatSteps(steps), err, want)
+		t.Fatalf("formatSteps(parseSteps()) = %v, %v; want %s", formatSteps(steps), err, want)
 	}
 	for _, bad := range []string{"", "7", "x:1", "7:", "7:1,;8:2"} {
 		if _, err := parseSteps(bad); err == nil {
-			t.Errorf("%q was accepted", bad)
+			t.Errorf("parseSteps(%q) succeeded, want an error", bad)
 		}
 	}
 }

@@ -140,14 +140,15 @@ func (c logContent) values(t *testing.T) []string {
 	var out []string
 	for i, entry := range c.entries {
 		if i > 0 && entry.GetIndex() != c.entries[i-1].GetIndex()+1 {
-			t.Fatalf("index %d follows %d", entry.GetIndex(), c.entries[i-1].GetIndex())
+			t.Fatalf("entry %d follows entry %d, want consecutive indexes",
+				entry.GetIndex(), c.entries[i-1].GetIndex())
 		}
 		if entry.GetType() != raftpb.EntryNormal || len(entry.GetData()) == 0 {
 			continue
 		}
 		var request pb.InternalRaftRequest
 		if err := proto.Unmarshal(entry.GetData(), &request); err != nil {
-			t.Fatalf("entry %d: %v", entry.GetIndex(), err)
+			t.Fatalf("decoding entry %d: %v", entry.GetIndex(), err)
 		}
 		if request.Put != nil {
 			out = append(out, string(request.Put.Value))
@@ -164,7 +165,7 @@ func checkPuts(t *testing.T, log logContent, want int) {
 	}
 	for i, value := range values {
 		if value != fmt.Sprint(i) {
-			t.Fatalf("put %d has value %s", i, value)
+			t.Fatalf("put %d has value %s, want %d", i, value, i)
 		}
 	}
 }
@@ -262,7 +263,7 @@ func sameStores(t *testing.T, keelson, etcd *server, compacted int64) {
 	check := func(m method, request proto.Message) response {
 		a, err := r.must(m, request)
 		if err != nil {
-			t.Errorf("%v", err)
+			t.Errorf("request %v failed: %v", request, err)
 		}
 		return a
 	}

@@ -80,7 +80,7 @@ func (s *k8sSource) checkLists(t *testing.T, client *clientv3.Client) {
 	all, err := client.Get(ctx, "\x00", clientv3.WithFromKey())
 	must(t, err)
 	if all.Header.Revision != k8sRevision || all.Count != k8sKeys {
-		t.Fatalf("revision %d, count %d", all.Header.Revision, all.Count)
+		t.Fatalf("got revision %d and %d keys, want %d and %d", all.Header.Revision, all.Count, k8sRevision, k8sKeys)
 	}
 	sameKVs(t, "list", all.Kvs, want)
 
@@ -162,7 +162,7 @@ func (s *k8sSource) checkWatches(t *testing.T, client *clientv3.Client) {
 	defer cancel()
 	response := <-client.Watch(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(k8sCompacted-1))
 	if response.CompactRevision != k8sCompacted {
-		t.Errorf("watch below the compaction: %+v", response)
+		t.Errorf("watch below the compacted revision = %+v, want CompactRevision %d", response, k8sCompacted)
 	}
 }
 

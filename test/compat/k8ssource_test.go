@@ -154,7 +154,7 @@ func (s *k8sSource) replay(t *testing.T, client *clientv3.Client) {
 		}
 		response, err := client.Txn(ctx).Then(ops...).Commit()
 		if err != nil {
-			t.Fatalf("revision %d: %v", revision, err)
+			t.Fatalf("writing revision %d: %v", revision, err)
 		}
 		if response.Header.Revision != int64(revision) {
 			t.Fatalf("planned revision %d, but the server returned %d", revision, response.Header.Revision)

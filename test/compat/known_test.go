@@ -50,7 +50,7 @@ func TestKnownDifferences(t *testing.T) {
 			request := &pb.MemberUpdateRequest{ID: list.Members[0].ID, PeerURLs: urls}
 			_, err := pb.NewClusterClient(conn).MemberUpdate(ctx, request)
 			if !errors.Is(rpctypes.Error(err), rpctypes.ErrMemberBadURLs) {
-				t.Errorf("addresses %q: %v", urls, err)
+				t.Errorf("MemberUpdate(%q) = %v, want ErrMemberBadURLs", urls, err)
 			}
 		}
 	})

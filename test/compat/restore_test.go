@@ -242,7 +242,8 @@ func sameIDs(t *testing.T, a, b *server) {
 	if x.Header.ClusterId != y.Header.ClusterId || x.Header.MemberId != y.Header.MemberId ||
 		x.Header.Revision != y.Header.Revision ||
 		x.StorageVersion != y.StorageVersion {
-		t.Errorf("%s: %v %s\n%s: %v %s", a.kind, x.Header, x.StorageVersion, b.kind, y.Header, y.StorageVersion)
+		t.Errorf("headers or storage versions differ:\n%s: %v %s\n%s: %v %s",
+			a.kind, x.Header, x.StorageVersion, b.kind, y.Header, y.StorageVersion)
 	}
 }
 
@@ -254,7 +255,7 @@ func checkTools(t *testing.T, path string) {
 	got := mustUtl(t, "snapshot", "status", path, "-w", "json")
 	if wanted := fmt.Sprintf(`{"hash":%d,"revision":%d,"totalKey":%d,"totalSize":%d,"version":"%s"}`+"\n",
 		want.Hash, want.Revision, want.TotalKey, want.TotalSize, want.Version); got != wanted {
-		t.Errorf("status %s, etcd's is %s", got, wanted)
+		t.Errorf("snapshot status printed %q, want etcd's %q", got, wanted)
 	}
 }
 
@@ -314,9 +315,9 @@ func TestRestoreRejections(t *testing.T) {
 			append([]string{"snapshot", "restore", cfg.SnapshotPath, "--data-dir", target}, restoreFlags(cfg)...)...)
 		switch {
 		case (err == nil) != (want == nil):
-			t.Errorf("%s: %v, etcd says %v", name, err, want)
+			t.Errorf("%s: got error %v, want etcd's result %v", name, err, want)
 		case want != nil && !strings.HasSuffix(stderr, "Error: "+want.Error()+"\n"):
-			t.Errorf("%s: %s, etcd says %v", name, stderr, want)
+			t.Errorf("%s: stderr %q, want etcd's error %v", name, stderr, want)
 		case want != nil && target != full:
 			if _, err := os.Stat(target); err == nil {
 				t.Errorf("%s: the refused restore has left %s behind", name, target)
@@ -334,7 +335,7 @@ func TestKubernetesRestored(t *testing.T) {
 	path := filepath.Join(dir, "k8s.db")
 	unpack(t, k8sSnapshot, path)
 	if got := mustUtl(t, "snapshot", "status", path); got != "15875a75, 31662, 5907, 53 MB, 3.7.0\n" {
-		t.Errorf("status %s", got)
+		t.Errorf("snapshot status printed %q, want \"15875a75, 31662, 5907, 53 MB, 3.7.0\"", got)
 	}
 	restored := filepath.Join(dir, "restored")
 	mustUtl(t, "snapshot", "restore", path, "--data-dir", restored, "--wal-dir", filepath.Join(dir, "wal"))
@@ -348,7 +349,7 @@ func TestKubernetesRestored(t *testing.T) {
 		got,
 		"all files are intact",
 	) {
-		t.Errorf("verify: %s", got)
+		t.Errorf("verify printed %q, want \"all files are intact\"", got)
 	}
 	// keepsKubernetes starts the member without --wal-dir.
 	must(t, os.Rename(filepath.Join(dir, "wal"), filepath.Join(restored, "member", "wal")))
@@ -380,7 +381,7 @@ func keepsKubernetes(t *testing.T, source *k8sSource, dir string) *server {
 	goesOn(t, client)
 	must(t, member.stop())
 	if got := mustUtl(t, "verify", dir); !strings.Contains(got, "all files are intact") {
-		t.Errorf("verify: %s", got)
+		t.Errorf("verify printed %q, want \"all files are intact\"", got)
 	}
 	mustUtl(t, "defrag", "--data-dir", dir)
 	member = startKeelson(t, serverOptions{dir: dir})
@@ -402,7 +403,7 @@ func goesOn(t *testing.T, client *clientv3.Client) {
 		t.Errorf("the first write got revision %d", put.Header.Revision)
 	}
 	if response, err := client.Delete(ctx, "goes on"); err != nil || response.Deleted != 1 {
-		t.Errorf("delete: %v %v", response, err)
+		t.Errorf("Delete() = %v, %v; want 1 key deleted", response, err)
 	}
 }
 

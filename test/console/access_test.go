@@ -152,7 +152,7 @@ func TestRights(t *testing.T) {
 			}
 			for _, r := range requests[path] {
 				if line := ann.expect(path, r.body, r.status); !strings.Contains(line, r.has) || strings.Contains(line, "vault") {
-					t.Errorf("%s %s: %s", path, r.body, line)
+					t.Errorf("%s %s: got %q, want it to contain %q and not \"vault\"", path, r.body, line, r.has)
 				}
 				if path != "login" {
 					newVisitor(t, ann.origin).expect(path, r.body, 401)
@@ -169,7 +169,7 @@ func TestRights(t *testing.T) {
 		ann.expect("logout", `{}`, 200)
 		seen += string(must(io.ReadAll(lines))(t))
 		if strings.Contains(seen, "vault") || !strings.Contains(seen, "sign-in") {
-			t.Errorf("events: %s", seen)
+			t.Errorf("events = %q, want a sign-in and no mention of \"vault\"", seen)
 		}
 	}
 }
@@ -239,7 +239,7 @@ func TestUnprotectedConsoleIsRejected(t *testing.T) {
 			fmt.Sprint("--auto-tls=", c.scheme == "https"),
 		).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), c.want) {
-			t.Errorf("%v: %v\n%s", c, err, out)
+			t.Errorf("%v: got error %v, want a failure with %q; output:\n%s", c, err, c.want, out)
 		}
 	}
 }

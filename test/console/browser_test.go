@@ -82,7 +82,7 @@ func openTab(t testing.TB, link string, expected ...string) *tab {
 			}
 			seen++
 			if !strings.HasPrefix(r.Request.URL, origin+"/") {
-				t.Errorf("the page asked for %s", r.Request.URL)
+				t.Errorf("the page requested %s, want only URLs under %s", r.Request.URL, origin)
 			}
 		}
 		if seen == 0 {

@@ -195,7 +195,7 @@ func TestChanges(t *testing.T) {
 	const undo = "undo shop/ --prefix --rev 17"
 	b.shows("15 keys deleted", undo)
 	if out := m.ctl(undo+" --yes", "get shop/item-0"); !strings.Contains(out, "color: red") {
-		t.Errorf("after the undo: %s", out)
+		t.Errorf("get after the undo printed %q, want \"color: red\"", out)
 	}
 
 	eventually(t, func(ctx context.Context) error {

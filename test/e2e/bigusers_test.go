@@ -60,7 +60,7 @@ func (s *site) start(flags, variables string) *process {
 		}
 	})
 	if _, ok := p.log.await(s.t, readyLine); !ok {
-		s.t.Fatalf("it ended with %v:\n%s", p.cmd.ProcessState, p.log.tail(20))
+		s.t.Fatalf("the member exited with %v before it was ready:\n%s", p.cmd.ProcessState, p.log.tail(20))
 	}
 	return p
 }
@@ -127,7 +127,7 @@ func TestKubeadm(t *testing.T) {
 	<-p.exited
 	first.start(flags, "") // with existing data, the initial check from kubeadm's feature gate runs
 	if got := first.etcdctl("https://"+first.local, "get", "k", "--print-value-only"); got != "v\n" {
-		t.Errorf("after the restart: %q", got)
+		t.Errorf("etcdctl get after the restart printed %q, want v", got)
 	}
 	// Follow kubeadm join: add a learner, start it with the cluster that MemberAdd returned, and promote it.
 	second := newSite(t)
@@ -193,7 +193,7 @@ func TestBitnami(t *testing.T) {
 		}
 	}
 	if got := s.etcdctl("http://"+s.client, "put", "k", "v"); got != "OK\n" {
-		t.Errorf("put: %s", got)
+		t.Errorf("etcdctl put printed %q, want OK", got)
 	}
 
 	secure := newSite(t)
@@ -203,7 +203,7 @@ func TestBitnami(t *testing.T) {
 		ETCD_CERT_FILE=$SERVERCERT ETCD_KEY_FILE=$SERVERKEY ETCD_CLIENT_CERT_AUTH=true ETCD_TRUSTED_CA_FILE=$CA
 		ETCD_PEER_CERT_FILE=$MEMBERCERT ETCD_PEER_KEY_FILE=$MEMBERKEY ETCD_PEER_CLIENT_CERT_AUTH=true ETCD_PEER_TRUSTED_CA_FILE=$CA`)
 	if got := secure.etcdctl("https://"+secure.client, "endpoint", "health"); !strings.Contains(got, "is healthy") {
-		t.Errorf("health: %s", got)
+		t.Errorf("endpoint health printed %q, want \"is healthy\"", got)
 	}
 }
 
@@ -247,11 +247,11 @@ func TestKubespray(t *testing.T) {
 	}
 	message := make([]byte, 100)
 	if n, err := socket.Read(message); err != nil || string(message[:n]) != "READY=1" {
-		t.Errorf("systemd received %q, %v", message[:n], err)
+		t.Errorf("systemd received %q, %v; want READY=1", message[:n], err)
 	}
 	s.probe("http://$METRICS/metrics")
 	if got := s.etcdctl("https://"+s.client, "put", "k", "v"); got != "OK\n" {
-		t.Errorf("put: %s", got)
+		t.Errorf("etcdctl put printed %q, want OK", got)
 	}
 }
 
@@ -307,7 +307,7 @@ func TestK3s(t *testing.T) {
 	write(k3sFile)
 	p := s.start("--config-file=$DIR/config", "ETCD_UNSUPPORTED_ARCH= ETCD_NAME=ignored")
 	if got := s.etcdctl("https://"+s.client, "put", "k", "v"); got != "OK\n" {
-		t.Errorf("put: %s", got)
+		t.Errorf("etcdctl put printed %q, want OK", got)
 	}
 	web := http.Client{Transport: &http.Transport{TLSClientConfig: s.ca.client(s.server)}}
 	defer web.CloseIdleConnections()
@@ -329,7 +329,7 @@ func TestK3s(t *testing.T) {
 		t.Errorf("the log does not mention the forced new cluster")
 	}
 	if got := s.etcdctl("https://"+s.local, "get", "k", "--print-value-only"); got != "v\n" {
-		t.Errorf("after the reset: %q", got)
+		t.Errorf("etcdctl get after the reset printed %q, want v", got)
 	}
 	if got := s.etcdctl(
 		"https://"+s.local,
@@ -339,6 +339,6 @@ func TestK3s(t *testing.T) {
 		got,
 		"started, server-1a2b3c4d, https://"+s.peer,
 	) {
-		t.Errorf("members after the reset: %s", got)
+		t.Errorf("member list after the reset printed %q, want server-1a2b3c4d started at %s", got, s.peer)
 	}
 }

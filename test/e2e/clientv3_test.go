@@ -66,11 +66,12 @@ func clientKV(t *testing.T, m *member) {
 		t,
 	)
 	if len(r.Kvs) != 7 || !r.More || r.Count != 30 || string(r.Kvs[0].Key) != "kv/29" {
-		t.Errorf("got %d of %d, more %v, first %s", len(r.Kvs), r.Count, r.More, r.Kvs[0].Key)
+		t.Errorf("Get() returned %d of %d keys, more = %v, first %s; want 7 of 30, true, kv/29",
+			len(r.Kvs), r.Count, r.More, r.Kvs[0].Key)
 	}
 	r = must(cli.Get(ctx, "kv/", clientv3.WithPrefix(), clientv3.WithCountOnly()))(t)
 	if r.Count != 30 || len(r.Kvs) != 0 {
-		t.Errorf("count only: %v", r)
+		t.Errorf("count-only Get() = %v, want count 30 and no keys", r)
 	}
 	// The stream returns the same keys in several responses.
 	stream := must(cli.GetStream(ctx, "kv/", clientv3.WithPrefix()))(t)
@@ -93,11 +94,11 @@ func clientKV(t *testing.T, m *member) {
 		Else(clientv3.OpGet("kv/00")).Commit())(t)
 	inner := x.Responses[0].GetResponseTxn()
 	if !x.Succeeded || string(inner.Responses[1].GetResponseRange().Kvs[0].Value) != "1" {
-		t.Errorf("nested txn: %v", x)
+		t.Errorf("nested Txn() = %v, want success and the value 1 from the inner range", x)
 	}
 	_, err := cli.Get(ctx, "kv/00", clientv3.WithRev(1<<40))
 	if !errors.Is(err, rpctypes.ErrFutureRev) {
-		t.Errorf("future revision: %v", err)
+		t.Errorf("Get() at a future revision = %v, want ErrFutureRev", err)
 	}
 }
 
@@ -133,14 +134,14 @@ func clientWatch(t *testing.T, m *member) {
 	}
 	r := <-deletes
 	if len(r.Events) != 2 || r.Events[0].Type != mvccpb.DELETE || r.Events[0].Kv.ModRevision != last {
-		t.Errorf("filtered watch: %v", r.Events)
+		t.Errorf("filtered watch events = %v, want two, starting with a delete at revision %d", r.Events, last)
 	}
 	// A progress request returns the revision up to which all events were sent.
 	if err := cli.RequestProgress(ctx); err != nil {
 		t.Fatal(err)
 	}
 	if r := <-all; !r.IsProgressNotify() || r.Header.Revision < last {
-		t.Errorf("progress: %+v", r)
+		t.Errorf("watch response = %+v, want a progress notification at revision %d or later", r, last)
 	}
 }
 
@@ -150,25 +151,25 @@ func clientLease(t *testing.T, m *member) {
 	must(cli.Put(ctx, "lease/a", "1", clientv3.WithLease(g.ID)))(t)
 	keep := must(cli.KeepAlive(ctx, g.ID))(t)
 	if r := <-keep; r.TTL != 60 || r.ID != g.ID {
-		t.Errorf("keepalive: %v", r)
+		t.Errorf("keepalive response = %v, want TTL 60 for lease %d", r, g.ID)
 	}
 	ttl := must(cli.TimeToLive(ctx, g.ID, clientv3.WithAttachedKeys()))(t)
 	if ttl.TTL > 60 || ttl.TTL < 50 || ttl.GrantedTTL != 60 || len(ttl.Keys) != 1 {
-		t.Errorf("time to live: %v", ttl)
+		t.Errorf("TimeToLive() = %v, want 50 to 60 of 60 seconds left and one key", ttl)
 	}
 	// The shortest lease expires, and its key is deleted.
 	short := must(cli.Grant(ctx, 1))(t)
 	put := must(cli.Put(ctx, "lease/short", "1", clientv3.WithLease(short.ID)))(t)
 	r := <-cli.Watch(ctx, "lease/short", clientv3.WithRev(put.Header.Revision+1))
 	if len(r.Events) != 1 || r.Events[0].Type != mvccpb.DELETE {
-		t.Errorf("the end of a lease: %v", r.Events)
+		t.Errorf("events after the lease expired = %v, want one delete", r.Events)
 	}
 	must(cli.Revoke(ctx, g.ID))(t)
 	if r := must(cli.Get(ctx, "lease/", clientv3.WithPrefix()))(t); r.Count != 0 {
-		t.Errorf("keys of a revoked lease: %v", r.Kvs)
+		t.Errorf("keys after Revoke = %v, want none", r.Kvs)
 	}
 	if _, err := cli.Revoke(ctx, g.ID); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		t.Errorf("second revoke: %v", err)
+		t.Errorf("second Revoke() = %v, want ErrLeaseNotFound", err)
 	}
 }
 
@@ -193,7 +194,7 @@ func clientMutex(t *testing.T, m *member) {
 				}
 				inside++
 				if inside != 1 {
-					t.Errorf("%d clients hold the mutex", inside)
+					t.Errorf("%d clients hold the mutex, want 1", inside)
 				}
 				inside--
 				if err := mu.Unlock(ctx); err != nil {
@@ -279,10 +280,10 @@ func clientNamespace(t *testing.T, m *member) {
 		t,
 	)
 	if kvs := x.Responses[0].GetResponseRange().Kvs; len(kvs) != 1 || string(kvs[0].Key) != "a" {
-		t.Errorf("range inside the namespace: %v", kvs)
+		t.Errorf("range inside the namespace = %v, want only the key a", kvs)
 	}
 	if r := <-cli.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(rev)); string(r.Events[0].Kv.Key) != "a" {
-		t.Errorf("watch inside the namespace: %v", r.Events)
+		t.Errorf("watch events inside the namespace = %v, want the key a first", r.Events)
 	}
 	if r := must(cli.TimeToLive(ctx, g.ID, clientv3.WithAttachedKeys()))(t); len(r.Keys) != 1 || string(r.Keys[0]) != "a" {
 		t.Errorf("lease keys inside the namespace: %q", r.Keys)
@@ -344,7 +345,7 @@ func clientLeasing(t *testing.T, m *member) {
 	must(other.Put(ctx, "leased-key", "1"))(t)
 	for range 3 { // the first read acquires the key's lease; later reads are served from the client's cache
 		if r := must(kv.Get(ctx, "leased-key"))(t); string(r.Kvs[0].Value) != "1" {
-			t.Errorf("read: %v", r.Kvs)
+			t.Errorf("Get(leased-key) = %v, want the value 1", r.Kvs)
 		}
 	}
 	if r := must(other.Get(ctx, "leasing/leased-key"))(t); r.Count != 1 {
@@ -388,7 +389,7 @@ func clientOrdering(t *testing.T, m *member) {
 	for i := range 20 {
 		must(cli.Put(ctx, "ordered", strconv.Itoa(i)))(t)
 		if r := must(kv.Get(ctx, "ordered", clientv3.WithSerializable()))(t); string(r.Kvs[0].Value) != strconv.Itoa(i) {
-			t.Errorf("read %s after writing %d", r.Kvs[0].Value, i)
+			t.Errorf("Get(ordered) = %s, want the value just written, %d", r.Kvs[0].Value, i)
 		}
 		must(kv.Txn(ctx).Then(clientv3.OpGet("ordered")).Commit())(t)
 	}
@@ -433,16 +434,16 @@ func clientMaintenance(t *testing.T, m *member) {
 	if s.Version != "3.7.5" || s.Leader != s.Header.MemberId || s.DbSize < s.DbSizeInUse || s.RaftAppliedIndex == 0 ||
 		s.IsLearner ||
 		len(s.Errors) != 0 {
-		t.Errorf("status: %v", s)
+		t.Errorf("Status() = %v, want a healthy 3.7.5 leader with consistent sizes", s)
 	}
 	list := must(cli.MemberList(ctx))(t)
 	if len(list.Members) != 1 || list.Members[0].ID != s.Header.MemberId ||
 		list.Members[0].ClientURLs[0] != m.clientURL() {
-		t.Errorf("members: %v", list.Members)
+		t.Errorf("MemberList() = %v, want only this member, with its client URL", list.Members)
 	}
 	h1 := must(cli.HashKV(ctx, m.clientURL(), s.Header.Revision))(t)
 	h2 := must(cli.HashKV(context.WithoutCancel(ctx), m.clientURL(), s.Header.Revision))(t)
 	if h1.Hash != h2.Hash || h1.HashRevision != s.Header.Revision {
-		t.Errorf("hashes of one revision: %v %v", h1, h2)
+		t.Errorf("HashKV() = %v and %v, want equal hashes at revision %d", h1, h2, s.Header.Revision)
 	}
 }

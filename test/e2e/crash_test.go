@@ -77,7 +77,7 @@ func crashRound(t *testing.T, m *member, led *ledger, rng *rand.Rand, round int)
 	select {
 	case <-enough:
 	case <-ctx.Done():
-		t.Fatalf("round %d: the writers hang", round)
+		t.Fatalf("round %d: timed out waiting for the writers", round)
 	}
 	// Vary the time between the last acknowledgment and the member's exit.
 	<-time.After(time.Duration(rng.IntN(20_000)) * time.Microsecond)

@@ -59,7 +59,7 @@ func TestDiskFull(t *testing.T) {
 
 	// Deletes and compactions still work.
 	if d := must(cli.Delete(ctx, valueKey(0)))(t); d.Deleted != 1 {
-		t.Errorf("delete on a full disk: %v", d)
+		t.Errorf("Delete() on a full disk = %v, want 1 key deleted", d)
 	}
 	for i := range 200 {
 		must(cli.Delete(ctx, fmt.Sprintf("not there %d", i)))(t)
@@ -109,7 +109,7 @@ func TestDiskFull(t *testing.T) {
 		t.Errorf("%d new values fit where %d of %d were deleted", again, more/2, more)
 	}
 	if r := must(cli.Get(ctx, "small"))(t); string(r.Kvs[0].Value) != "room" {
-		t.Errorf("small value: %v", r.Kvs)
+		t.Errorf("Get(small) = %v, want the value \"room\"", r.Kvs)
 	}
 }
 
@@ -155,7 +155,7 @@ func checkValues(t *testing.T, cli *clientv3.Client, from, to int, when string) 
 	}
 	r, err := cli.Get(ctx, "value/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
-		t.Fatalf("%s: %v", when, err)
+		t.Fatalf("%s: counting the keys: %v", when, err)
 	}
 	if r.Count > int64(to) || r.Count < int64(to-from) {
 		t.Fatalf("%s: %d values, want %d", when, r.Count, to-from)

@@ -113,7 +113,7 @@ func TestDiskLayouts(t *testing.T) {
 			}
 			prepare := shell("mkdir -p disk/lost+found; " + l.prepare)
 			if out, err := exec.Command(prepare[0], append(prepare[1:], "true")...).CombinedOutput(); err != nil {
-				t.Fatalf("%v\n%s", err, out)
+				t.Fatalf("%q failed: %v\n%s", prepare, err, out)
 			}
 			m := newMember(t, filepath.Join(dir, "data"))
 			for _, a := range l.args {
@@ -143,7 +143,7 @@ func TestDiskLayouts(t *testing.T) {
 			}
 			for _, key := range keys {
 				if r := must(cli.Get(ctx, key))(t); r.Count != 1 {
-					t.Errorf("%s is gone", key)
+					t.Errorf("key %s is missing", key)
 				}
 			}
 		})

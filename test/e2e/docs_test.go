@@ -81,13 +81,13 @@ func TestErrorTexts(t *testing.T) {
 	page := string(must(os.ReadFile(filepath.Join(repoRoot, "docs", "operate", "troubleshooting.md")))(t))
 	rows := regexp.MustCompile("(?m)^\\| (`.*?`) \\|").FindAllStringSubmatch(page, -1)
 	if len(rows) < 20 {
-		t.Errorf("%d errors", len(rows))
+		t.Errorf("the page lists %d errors, want at least 20", len(rows))
 	}
 	for _, row := range rows {
 		for _, text := range strings.Split(strings.Trim(row[1], "`"), "`, `") {
 			for _, part := range strings.Split(text, "...") {
 				if !strings.Contains(source.String(), part) {
-					t.Errorf("no program says %q", part)
+					t.Errorf("the documented error text %q does not appear in the source", part)
 				}
 			}
 		}
@@ -227,7 +227,7 @@ func (sh *shell) enter(command string) string {
 	}
 	for name, p := range sh.s.servers {
 		if _, ok := p.log.await(t, readyLine); !ok && p.cmd.ProcessState.ExitCode() != 0 {
-			t.Fatalf("%s ended with %v", name, p.cmd.ProcessState)
+			t.Fatalf("%s exited with %v before it was ready", name, p.cmd.ProcessState)
 		}
 	}
 	if strings.Contains(command, "--endpoints=") { // etcdctl rejects a flag together with its variable
@@ -243,7 +243,7 @@ func (sh *shell) enter(command string) string {
 			first = fmt.Sprintf("%s\nended with %s and printed\n%s\nthe page says\n%s", command, code, printed, want)
 		}
 		if time.Now().After(end) {
-			t.Fatal(first)
+			t.Fatalf("still failing at the deadline: %v", first)
 		}
 	}
 }

@@ -59,7 +59,7 @@ func TestEncryption(t *testing.T) {
 			m.kill()
 			for _, name := range dataFiles(t, m.dir) {
 				if b := must(os.ReadFile(name))(t); bytes.Contains(b, []byte("/leased")) || bytes.Contains(b, []byte("/twin")) {
-					t.Errorf("%s has plaintext", name)
+					t.Errorf("%s contains a key name in plaintext", name)
 				}
 			}
 			m.args = common

@@ -148,11 +148,11 @@ func (r *running) line(ctx context.Context) string {
 	select {
 	case l, ok := <-r.lines:
 		if !ok {
-			r.t.Fatalf("%q ended", r.cmd.Args)
+			r.t.Fatalf("%q exited, want another line of output", r.cmd.Args)
 		}
 		return l
 	case <-ctx.Done():
-		r.t.Fatalf("%q printed nothing", r.cmd.Args)
+		r.t.Fatalf("timed out waiting for output from %q", r.cmd.Args)
 	}
 	return ""
 }
@@ -187,7 +187,7 @@ func debianKeys(t *testing.T, c debianCtl) {
 	c.expect("bar\n", "get", "foo", "--print-value-only")
 	c.expect("", "get", "nothing")
 	if got := c.runIn("from standard input", "put", "stdin"); got != "OK\n" {
-		t.Errorf("put from standard input: %q", got)
+		t.Errorf("put from standard input printed %q, want OK", got)
 	}
 	c.expect("stdin\nfrom standard input\n", "get", "stdin")
 	for _, k := range []string{"a", "b", "c"} {
@@ -225,7 +225,7 @@ func debianKeys(t *testing.T, c debianCtl) {
 	if kv := r.Kvs[0]; string(kv.Key) != "foo" || string(kv.Value) != "last" || kv.Version != 3 ||
 		kv.ModRevision != r.Header.Revision ||
 		r.Count != 1 {
-		t.Errorf("get as JSON: %+v", r)
+		t.Errorf("get as JSON = %+v, want only foo=last, at version 3 and the current revision", r)
 	}
 	c.expect("foo\nbar\n", "get", "foo", "--rev", fmt.Sprint(r.Kvs[0].CreateRevision))
 	c.rejected("etcdserver: mvcc: required revision is a future revision", "get", "foo", "--rev", "100000")
@@ -303,7 +303,7 @@ func debianLease(t *testing.T, c debianCtl) {
 	c.expect("OK\n", "put", "leased", "value", "--lease="+id)
 	left := c.match(`lease `+id+` granted with TTL\(100s\), remaining\((\d+)s\), attached keys\(\[leased\]\)\n`, "lease", "timetolive", id, "--keys")[1]
 	if n, took := must(strconv.Atoi(left))(t), time.Since(start); n > 100 || n < 99-int(took.Seconds()) {
-		t.Errorf("%d of 100 s remain after %v", n, took)
+		t.Errorf("remaining TTL = %d s after %v, want 100 s minus the elapsed time", n, took)
 	}
 	c.expect("lease "+id+" keepalived with TTL(100)\n", "lease", "keep-alive", "--once", id)
 	c.match(`found 1 leases\n`+id+`\n`, "lease", "list")
@@ -318,7 +318,7 @@ func debianLock(t *testing.T, c debianCtl) {
 	ctx := testContext(t)
 	first := c.background("lock", "mutex")
 	if key := first.line(ctx); !strings.HasPrefix(key, "mutex/") {
-		t.Fatalf("lock printed %q", key)
+		t.Fatalf("lock printed %q, want a key under mutex/", key)
 	}
 	second := c.background("lock", "mutex", "echo", "it is mine")
 	// Once both keys exist, the second client is waiting for the lock.
@@ -340,11 +340,11 @@ func debianElect(t *testing.T, c debianCtl) {
 	ctx := testContext(t)
 	first := c.background("elect", "boss", "ada")
 	if key, who := first.line(ctx), first.line(ctx); !strings.HasPrefix(key, "boss/") || who != "ada" {
-		t.Fatalf("elect printed %q, %q", key, who)
+		t.Fatalf("elect printed %q, %q; want a key under boss/ and ada", key, who)
 	}
 	listener := c.background("elect", "--listen", "boss")
 	if key, who := listener.line(ctx), listener.line(ctx); !strings.HasPrefix(key, "boss/") || who != "ada" {
-		t.Fatalf("elect --listen printed %q, %q", key, who)
+		t.Fatalf("elect --listen printed %q, %q; want a key under boss/ and ada", key, who)
 	}
 	second := c.background("elect", "boss", "grace")
 	eventually(t, "two candidates", func() bool {
@@ -355,7 +355,7 @@ func debianElect(t *testing.T, c debianCtl) {
 		t.Fatalf("elect of the second printed %q, %q", key, who)
 	}
 	if key, who := listener.line(ctx), listener.line(ctx); !strings.HasPrefix(key, "boss/") || who != "grace" {
-		t.Fatalf("elect --listen printed %q, %q", key, who)
+		t.Fatalf("elect --listen printed %q, %q; want a key under boss/ and grace", key, who)
 	}
 	second.interrupt()
 }
@@ -365,7 +365,7 @@ func debianCluster(t *testing.T, c debianCtl) {
 	id := c.match(`([0-9a-f]{1,16}), started, default, `+peer+`, `+url+`, false\n`, "member", "list")[1]
 	_, stderr, err := c.try("", "endpoint", "health") // 3.4 prints it on standard error
 	if !regexp.MustCompile(url+` is healthy: successfully committed proposal: took = `).MatchString(stderr) || err != nil {
-		t.Errorf("endpoint health: %v %s", err, stderr)
+		t.Errorf("endpoint health: error %v, stderr %q; want a healthy endpoint", err, stderr)
 	}
 	c.match(url+`, `+id+`, 3\.7\.5, [0-9.]+ [kM]?B, true, false, \d+, \d+, \d+, \n`, "endpoint", "status")
 	c.match(url+`, \d+\n`, "endpoint", "hashkv")
@@ -381,7 +381,7 @@ func debianMaintenance(t *testing.T, c debianCtl) {
 		t.Fatal(err)
 	}
 	if s.Hash == 0 || s.Revision < 20 || s.TotalKey < 20 || s.TotalSize == 0 {
-		t.Errorf("snapshot status: %+v", s)
+		t.Errorf("snapshot status = %+v, want a hash, a size, and at least 20 revisions and keys", s)
 	}
 	c.expect(fmt.Sprintf("compacted revision %d\n", s.Revision), "compaction", "--physical", fmt.Sprint(s.Revision))
 	c.rejected("etcdserver: mvcc: required revision has been compacted", "get", "foo", "--rev", fmt.Sprint(s.Revision-1))

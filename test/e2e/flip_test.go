@@ -276,7 +276,7 @@ func (st *stopped) wantNamed(t *testing.T, said string, damaged []string) {
 			return
 		}
 	}
-	t.Errorf("nothing names %s:\n%.3000s", damaged, said[max(0, len(said)-3000):])
+	t.Errorf("the output names none of the damaged files %s:\n%.3000s", damaged, said[max(0, len(said)-3000):])
 }
 
 // copy makes a sparse copy of the data.

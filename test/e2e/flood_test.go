@@ -44,7 +44,7 @@ func TestFloods(t *testing.T) {
 		t.Run(flood.name, func(t *testing.T) {
 			flood.run(t, m)
 			if r := must(cli.Get(testContext(t), "alive"))(t); string(r.Kvs[0].Value) != "yes" {
-				t.Errorf("afterwards: %v", r)
+				t.Errorf("Get(alive) after the flood = %v, want the value \"yes\"", r)
 			}
 		})
 	}
@@ -229,7 +229,7 @@ func floodMalformed(t *testing.T, m *member) {
 		"none",
 	)
 	if _, err := rawCall(odd, conn, "/etcdserverpb.KV/Range", fields{}.text(1, "alive")); err != nil {
-		t.Errorf("odd metadata: %v", err)
+		t.Errorf("Range with unusual metadata failed: %v", err)
 	}
 }
 
@@ -262,7 +262,7 @@ func floodIdle(t *testing.T, m *member) {
 	cli := m.client()
 	must(cli.Put(testContext(t), "flood/idle", "1"))(t)
 	if code, _ := m.get("/health"); code != 200 {
-		t.Errorf("/health with 500 idle connections: %d", code)
+		t.Errorf("GET /health with 500 idle connections = %d, want 200", code)
 	}
 	for _, c := range conns {
 		c.Close()

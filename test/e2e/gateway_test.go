@@ -169,7 +169,7 @@ func printResponse(t *testing.T, line string, r *http.Response, lines int) strin
 			break
 		}
 		if err != nil {
-			t.Fatalf("%s: %v after %q", line, err, out.String())
+			t.Fatalf("%s: got error %v after the output %q", line, err, out.String())
 		}
 	}
 	return out.String()

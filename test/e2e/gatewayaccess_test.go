@@ -47,7 +47,7 @@ func TestGatewaySwitchedOff(t *testing.T) {
 		}
 	}
 	if code, _ := m.get("/health"); code != 200 {
-		t.Errorf("health: %d", code)
+		t.Errorf("GET /health = %d, want 200", code)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestGatewayAccess(t *testing.T) {
 	} {
 		resp, _ := gatewayPost(t, url, put, "Origin: "+origin)
 		if got := resp.Header.Get("Access-Control-Allow-Origin"); resp.StatusCode != 200 || got != want {
-			t.Errorf("origin %s: %s, allowed %q", origin, resp.Status, got)
+			t.Errorf("origin %s: status %s, allowed origin %q; want 200 and %q", origin, resp.Status, got, want)
 		}
 	}
 	r, err := m.client().Get(testContext(t), "a")
@@ -153,7 +153,7 @@ func TestGatewaySocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := next(); !strings.Contains(got, `"created":true`) {
-		t.Fatalf("created: %s", got)
+		t.Fatalf("first watch response = %s, want created to be true", got)
 	}
 	for _, value := range []string{"Yg==", "Yw=="} {
 		if resp, body := gatewayPost(
@@ -164,11 +164,11 @@ func TestGatewaySocket(t *testing.T) {
 			t.Fatalf("got %s %s, want 200", resp.Status, body)
 		}
 		if got := next(); !strings.Contains(got, `"value":"`+value+`"`) {
-			t.Errorf("after a put of %s: %s", value, got)
+			t.Errorf("want a watch event with the value %s, got %s", value, got)
 		}
 	}
 	m.terminate()
 	if _, message, err := c.ReadMessage(); err == nil && !strings.Contains(string(message), `"error"`) {
-		t.Errorf("after the end: %s", message)
+		t.Errorf("got message %s after the end of the stream, want an error", message)
 	}
 }

@@ -183,7 +183,7 @@ func newEvent(e *clientv3.Event) event {
 func (l *ledger) follow(ctx context.Context, t *testing.T, cli *clientv3.Client, wg *sync.WaitGroup) {
 	w := cli.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(l.last+1), clientv3.WithCreatedNotify())
 	if r := <-w; !r.Created {
-		t.Errorf("watch from %d: %v", l.last+1, r.Err())
+		t.Errorf("the watch from revision %d was not created: %v", l.last+1, r.Err())
 	}
 	wg.Go(func() {
 		for r := range w {

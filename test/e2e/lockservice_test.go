@@ -24,7 +24,7 @@ func TestLockService(t *testing.T) {
 	resp := must(rawCall(ctx, m.conn(), "/v3lockpb.Lock/Lock", lock(lease)))(t)
 	key := string(field(t, resp, 2))
 	if !strings.HasPrefix(key, "job/") || must(cli.Get(ctx, key))(t).Kvs[0].Lease != int64(lease) {
-		t.Fatalf("locked as %q", key)
+		t.Fatalf("lock key = %q, want a key under job/ attached to lease %v", key, lease)
 	}
 	// A second Lock call by the owner succeeds immediately.
 	if again := field(t, must(rawCall(ctx, m.conn(), "/v3lockpb.Lock/Lock", lock(lease)))(t), 2); string(again) != key {
@@ -40,7 +40,7 @@ func TestLockService(t *testing.T) {
 	})
 	select {
 	case err := <-got:
-		t.Fatalf("two owners: %v", err)
+		t.Fatalf("a second Lock returned (error %v) while the lock was held", err)
 	default:
 	}
 	must(rawCall(ctx, m.conn(), "/v3lockpb.Lock/Unlock", fields{}.text(1, key)))(t)
@@ -97,7 +97,7 @@ func TestElectionService(t *testing.T) {
 
 	first := field(t, must(rawCall(ctx, m.conn(), service+"Campaign", campaign("ada")))(t), 2)
 	if who := <-observed; who != "ada" {
-		t.Errorf("observed %q", who)
+		t.Errorf("observed leader = %q, want \"ada\"", who)
 	}
 	next := make(chan []byte, 1)
 	secondCampaign := campaign("grace")
@@ -110,16 +110,16 @@ func TestElectionService(t *testing.T) {
 	}()
 	must(rawCall(ctx, m.conn(), service+"Proclaim", fields{}.bytes(1, first).text(2, "ada l.")))(t)
 	if who := <-observed; who != "ada l." {
-		t.Errorf("observed %q", who)
+		t.Errorf("observed leader = %q, want \"ada l.\"", who)
 	}
 	leader := field(t, must(rawCall(ctx, m.conn(), service+"Leader", ask))(t), 2)
 	if who := string(field(t, leader, 5)); who != "ada l." {
-		t.Errorf("leader %q", who)
+		t.Errorf("leader = %q, want \"ada l.\"", who)
 	}
 	must(rawCall(ctx, m.conn(), service+"Resign", fields{}.bytes(1, first)))(t)
 	second := field(t, <-next, 2)
 	if who := <-observed; who != "grace" {
-		t.Errorf("observed %q", who)
+		t.Errorf("observed leader = %q, want \"grace\"", who)
 	}
 	_, err = rawCall(ctx, m.conn(), service+"Proclaim", fields{}.bytes(1, first).text(2, "back"))
 	wantStatus(t, "proclaim after resign", err, codes.Unknown, "election: not leader")

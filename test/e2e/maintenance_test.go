@@ -88,7 +88,7 @@ func TestMembersWithOtherData(t *testing.T) {
 			"http://"+m.peerAddr,
 		)
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+			t.Fatalf("%s failed: %v\n%s", cmd, err, out)
 		}
 		m.args = []string{
 			fmt.Sprintf("--name=m%d", i),
@@ -101,7 +101,7 @@ func TestMembersWithOtherData(t *testing.T) {
 	members[1].launch()
 	for _, m := range members[:2] {
 		if !m.awaitReady() {
-			t.Fatalf("no start: %s", m.log.tail(20))
+			t.Fatalf("the member did not become ready:\n%s", m.log.tail(20))
 		}
 		m.awaitLine("initial corruption checking passed; no corruption")
 	}
@@ -200,7 +200,7 @@ func TestMaintenanceByItself(t *testing.T) {
 		t.Error("a value is in the log")
 	}
 	if r, err := c.AlarmList(ctx); err != nil || len(r.Alarms) > 0 {
-		t.Errorf("alarms %v, %v", r, err)
+		t.Errorf("AlarmList() = %v, %v; want no alarms", r, err)
 	}
 	m := members[1]
 	m.args = append(m.args, "--bootstrap-defrag-threshold-megabytes=100", "--memory-mlock")
@@ -208,7 +208,7 @@ func TestMaintenanceByItself(t *testing.T) {
 	m.launch()
 	if !m.awaitReady() { // on a file system without locks
 		if !strings.Contains(m.log.all(), "memory-mlock") {
-			t.Fatalf("no start: %s", m.log.tail(20))
+			t.Fatalf("the member did not become ready:\n%s", m.log.tail(20))
 		}
 		m.args = m.args[:len(m.args)-1]
 		m.start()

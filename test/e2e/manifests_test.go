@@ -135,7 +135,7 @@ func TestStatefulSetStarts(t *testing.T) {
 	}
 	for i, p := range pods {
 		if _, ok := p.log.await(t, readyLine); !ok {
-			t.Fatalf("etcd-%d ended:\n%s", i, p.log.tail(20))
+			t.Fatalf("etcd-%d exited before it was ready:\n%s", i, p.log.tail(20))
 		}
 		healthy(t, probes[i])
 		putThrough(t, "http://"+client[i], nil)

@@ -50,7 +50,7 @@ func (m *member) metrics() samples {
 	m.t.Helper()
 	code, body := m.get("/metrics")
 	if code != 200 {
-		m.t.Fatalf("/metrics: %d", code)
+		m.t.Fatalf("GET /metrics = %d, want 200", code)
 	}
 	all := samples{}
 	for line := range strings.Lines(body) {
@@ -61,7 +61,7 @@ func (m *member) metrics() samples {
 		at := strings.LastIndexByte(line, ' ')
 		v, err := strconv.ParseFloat(line[at+1:], 64)
 		if err != nil {
-			m.t.Fatalf("%q: %v", line, err)
+			m.t.Fatalf("parsing the metric line %q: %v", line, err)
 		}
 		name, _, _ := strings.Cut(line[:at], "{")
 		s := all[name]

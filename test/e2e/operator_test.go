@@ -89,7 +89,7 @@ func TestVersion(t *testing.T) {
 		`^etcd Version: 3\.7\.5\nGit SHA: .+\nGo Version: go1\.\S+\nGo OS/Arch: ` + runtime.GOOS + "/" + runtime.GOARCH + `\nKeelson Version: 0\.\d+\.\d+\n$`,
 	)
 	if got.code != 0 || !want.MatchString(got.stdout) || got.stderr != "" {
-		t.Errorf("--version: %+v", got)
+		t.Errorf("--version: got %+v, want exit code 0, stdout matching %q and empty stderr", got, want)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestPages(t *testing.T) {
 	r := must(http.Post(m.clientURL()+"/health", "text/plain", nil))(t)
 	r.Body.Close()
 	if r.StatusCode != http.StatusMethodNotAllowed {
-		t.Errorf("POST /health: %d", r.StatusCode)
+		t.Errorf("POST /health = %d, want 405", r.StatusCode)
 	}
 	must(m.client().Put(testContext(t), "counted", "1"))(t)
 	_, metrics := m.get("/metrics")
@@ -148,7 +148,7 @@ func TestPages(t *testing.T) {
 		"/debug/vars",
 	); json.Unmarshal([]byte(body), &vars) != nil || vars["memstats"] == nil ||
 		vars["cmdline"] == nil {
-		t.Errorf("/debug/vars: %.300s", body)
+		t.Errorf("GET /debug/vars = %.300s, want JSON with memstats and cmdline", body)
 	}
 }
 
@@ -325,7 +325,7 @@ func TestConfigurationFile(t *testing.T) {
 	m.start()
 	list := must(m.client().MemberList(testContext(t)))(t)
 	if list.Members[0].Name != "from-file" {
-		t.Errorf("the member is called %q", list.Members[0].Name)
+		t.Errorf("member name = %q, want \"from-file\"", list.Members[0].Name)
 	}
 	if line, _ := m.log.await(t, "starting an etcd server"); !strings.Contains(line, `"snapshot-count":77,`) {
 		t.Errorf("the log of the start: %s", line)

@@ -27,7 +27,7 @@ func TestFirstProcess(t *testing.T) {
 	// Only the child of unshare is process 1.
 	var child int
 	if list := children(t, m.cmd.Process.Pid); len(list) != 1 {
-		t.Fatalf("children %q", list)
+		t.Fatalf("child processes = %q, want one", list)
 	} else if _, err := fmt.Sscan(list[0], &child); err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func TestFirstProcess(t *testing.T) {
 	}
 	m.awaitExit()
 	if code := m.cmd.ProcessState.ExitCode(); code != 0 {
-		t.Errorf("process 1 ended with %v", m.cmd.ProcessState)
+		t.Errorf("process 1 exited with %v, want exit code 0", m.cmd.ProcessState)
 	}
 	if !strings.Contains(m.log.all(), `"msg":"closed etcd server"`) {
 		t.Error("it did not stop gracefully")

@@ -82,7 +82,7 @@ func TestPrometheus(t *testing.T) {
 		&dashboard,
 	); err != nil ||
 		len(dashboard.Panels) == 0 {
-		t.Fatalf("%d panels, %v", len(dashboard.Panels), err)
+		t.Fatalf("parsing dashboard.json: %d panels, error %v; want at least one panel", len(dashboard.Panels), err)
 	}
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
@@ -107,7 +107,7 @@ func TestPrometheus(t *testing.T) {
 		}
 		for _, rule := range resp.Data.Groups[0].Rules {
 			if rule.Health == "err" {
-				t.Fatalf("%s: %s", rule.Name, rule.LastError)
+				t.Fatalf("evaluating rule %s failed: %s", rule.Name, rule.LastError)
 			}
 			if rule.Health != "ok" {
 				return false

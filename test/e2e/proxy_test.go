@@ -76,7 +76,7 @@ func TestTCPGateway(t *testing.T) {
 		}
 	}
 	if code, body := gatewayGet(t, "http://"+addr+"/health"); code != 200 {
-		t.Errorf("health through the gateway: %d %s", code, body)
+		t.Errorf("GET /health through the gateway = %d %s, want 200", code, body)
 	}
 	if r, err := m.client().Get(ctx, "k", clientv3.WithPrefix()); err != nil || r.Count != 4 {
 		t.Errorf("Get returned %v, %v; want 4 keys", r, err)
@@ -110,7 +110,7 @@ func TestGRPCProxyKeys(t *testing.T) {
 		for range 2 {
 			r, err := c.Get(ctx, "a", clientv3.WithSerializable())
 			if err != nil || len(r.Kvs) != 1 || string(r.Kvs[0].Value) != fmt.Sprint(i) {
-				t.Errorf("round %d: %v, %v", i, r, err)
+				t.Errorf("round %d: Get(a) = %v, %v; want the value %d", i, r, err, i)
 			}
 		}
 	}
@@ -120,7 +120,7 @@ func TestGRPCProxyKeys(t *testing.T) {
 		clientv3.WithPrevKV(),
 	); err != nil || d.Deleted != 1 ||
 		string(d.PrevKvs[0].Key) != "b" {
-		t.Errorf("delete: %v, %v", d, err)
+		t.Errorf("Delete(b) = %v, %v; want 1 key deleted and its previous value", d, err)
 	}
 	_, metrics := gatewayGet(t, "http://"+addr+"/proxy/metrics")
 	for _, want := range []string{
@@ -164,7 +164,7 @@ func TestGRPCProxyKeys(t *testing.T) {
 	} {
 		err := call()
 		if s := status.Convert(err); s.Code().String()+" "+s.Message() != what {
-			t.Errorf("%v, want %s", err, what)
+			t.Errorf("got error %v, want %s", err, what)
 		}
 	}
 }
@@ -241,7 +241,7 @@ func TestGRPCProxyWatches(t *testing.T) {
 		}
 		ch := c.Watch(ctx, "w/", opts...)
 		if r := <-ch; !r.Created {
-			t.Fatalf("first response: %+v", r)
+			t.Fatalf("first watch response = %+v, want Created", r)
 		}
 		all = append(all, ch)
 	}
@@ -309,7 +309,7 @@ func TestGRPCProxyLeases(t *testing.T) {
 	}
 	for range 3 {
 		if r := <-renewed; r == nil || r.TTL != 3 {
-			t.Fatalf("renewal: %v", r)
+			t.Fatalf("keepalive response = %v, want TTL 3", r)
 		}
 	}
 	if err := lock.Unlock(ctx); err != nil {
@@ -320,7 +320,7 @@ func TestGRPCProxyLeases(t *testing.T) {
 	}
 	members, err := c.MemberList(ctx)
 	if err != nil || len(members.Members) != 1 || members.Members[0].ClientURLs[0] != addr {
-		t.Errorf("members: %v, %v", members, err)
+		t.Errorf("MemberList() = %v, %v; want one member at %s", members, err, addr)
 	}
 	eventually(t, "the proxy is registered", func() bool {
 		r, err := m.client().Get(ctx, "proxies/"+addr)
@@ -366,7 +366,7 @@ func TestGRPCProxyTLS(t *testing.T) {
 			r := must((&http.Client{Transport: transport}).Get("https://" + addr + "/proxy/health"))(t)
 			defer r.Body.Close()
 			if (r.ProtoMajor == 2) != http2 {
-				t.Fatalf("the protocol is %s", r.Proto)
+				t.Fatalf("protocol = %s, want HTTP/2 = %v", r.Proto, http2)
 			}
 			return string(must(io.ReadAll(r.Body))(t)) == `{"health":"true","reason":""}`
 		})
@@ -383,7 +383,7 @@ func TestProxyRefusesToStart(t *testing.T) {
 	} {
 		out, err := exec.Command(etcdBinary(), strings.Fields(args)...).CombinedOutput()
 		if exit, ok := err.(*exec.ExitError); !ok || exit.ExitCode() != 1 || !strings.Contains(string(out), want) {
-			t.Errorf("etcd %s: %v\n%s", args, err, out)
+			t.Errorf("etcd %s: got %v, want exit code 1 and %q; output:\n%s", args, err, want, out)
 		}
 	}
 }

@@ -37,25 +37,25 @@ func TestQuota(t *testing.T) {
 	rejected := func(when string) {
 		t.Helper()
 		if _, err := cli.Put(ctx, "small", "1"); !errors.Is(err, rpctypes.ErrNoSpace) {
-			t.Errorf("%s: put: %v", when, err)
+			t.Errorf("%s: Put() = %v, want ErrNoSpace", when, err)
 		}
 		if _, err := cli.Txn(ctx).Then(clientv3.OpPut("small", "1")).Commit(); !errors.Is(err, rpctypes.ErrNoSpace) {
-			t.Errorf("%s: txn: %v", when, err)
+			t.Errorf("%s: Txn() = %v, want ErrNoSpace", when, err)
 		}
 		if _, err := cli.Grant(ctx, 10); !errors.Is(err, rpctypes.ErrNoSpace) {
-			t.Errorf("%s: lease: %v", when, err)
+			t.Errorf("%s: Grant() = %v, want ErrNoSpace", when, err)
 		}
 	}
 	rejected("full")
 	list := must(cli.AlarmList(ctx))(t).Alarms
 	if len(list) != 1 || list[0].Alarm != pb.AlarmType_NOSPACE {
-		t.Errorf("alarms: %v", list)
+		t.Errorf("AlarmList() = %v, want one NOSPACE alarm", list)
 	}
 	if code, body := m.get(
 		"/health",
 	); code != http.StatusServiceUnavailable ||
 		body != `{"health":"false","reason":"ALARM NOSPACE"}`+"\n" {
-		t.Errorf("/health: %d %q", code, body)
+		t.Errorf("GET /health = %d %q, want 503 with the reason ALARM NOSPACE", code, body)
 	}
 	if code, _ := m.get("/readyz"); code != http.StatusOK {
 		t.Errorf("/readyz: %d, but a member with this alarm is still ready", code)
@@ -68,7 +68,7 @@ func TestQuota(t *testing.T) {
 
 	// Reads and requests that free space still work.
 	if d := must(cli.Delete(ctx, "victim"))(t); d.Deleted != 1 {
-		t.Errorf("delete: %v", d)
+		t.Errorf("Delete(victim) = %v, want 1 key deleted", d)
 	}
 	if x := must(
 		cli.Txn(ctx).Then(clientv3.OpDelete("victim"), clientv3.OpGet("big")).Commit(),
@@ -77,7 +77,7 @@ func TestQuota(t *testing.T) {
 	); len(
 		x.Responses[1].GetResponseRange().Kvs,
 	) != 1 {
-		t.Errorf("txn without puts: %v", x)
+		t.Errorf("Txn() without puts = %v, want one key from its range", x)
 	}
 	must(cli.KeepAliveOnce(ctx, lease))(t)
 	r := must(cli.Revoke(ctx, lease))(t)
@@ -95,7 +95,7 @@ func TestQuota(t *testing.T) {
 	must(cli.AlarmDisarm(ctx, &clientv3.AlarmMember{}))(t)
 	must(cli.Put(ctx, "small", "1"))(t)
 	if code, _ := m.get("/health"); code != http.StatusOK {
-		t.Errorf("/health after the alarm: %d", code)
+		t.Errorf("GET /health after the alarm = %d, want 200", code)
 	}
 	if r := must(cli.Get(ctx, "big"))(t); string(r.Kvs[0].Value) != value || r.Kvs[0].Version != int64(n) {
 		t.Errorf("the big value: %d bytes, version %d, want version %d", len(r.Kvs[0].Value), r.Kvs[0].Version, n)

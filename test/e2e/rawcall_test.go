@@ -74,7 +74,7 @@ func field(t *testing.T, message []byte, want protowire.Number) []byte {
 	for rest := message; len(rest) > 0; {
 		n, typ, size := protowire.ConsumeTag(rest)
 		if size < 0 {
-			t.Fatalf("bad message %x", message)
+			t.Fatalf("malformed field tag in message %x", message)
 		}
 		rest = rest[size:]
 		if n == want && typ == protowire.BytesType {
@@ -83,7 +83,7 @@ func field(t *testing.T, message []byte, want protowire.Number) []byte {
 		}
 		size = protowire.ConsumeFieldValue(n, typ, rest)
 		if size < 0 {
-			t.Fatalf("bad message %x", message)
+			t.Fatalf("malformed field value in message %x", message)
 		}
 		rest = rest[size:]
 	}

@@ -188,7 +188,7 @@ func TestLeaderElection(t *testing.T) {
 	expect("zero, still")
 	select {
 	case err := <-won[1]:
-		t.Fatalf("two leaders: %v", err)
+		t.Fatalf("a second candidate's campaign returned (error %v) while the first was the leader", err)
 	default:
 	}
 
@@ -213,7 +213,7 @@ func TestLeaderElection(t *testing.T) {
 	}
 	r := must(observer.Leader(ctx))(t)
 	if string(r.Kvs[0].Value) != "candidate 2" || string(r.Kvs[0].Key) != candidates[2].Key() {
-		t.Errorf("leader: %v", r.Kvs)
+		t.Errorf("Leader() = %v, want candidate 2", r.Kvs)
 	}
 	// The leader survives a restart of the member.
 	m.restart()

@@ -113,7 +113,7 @@ func (s *script) step(where, line string) {
 		s.fetch(where, rest)
 	case "out":
 		if !regexp.MustCompile("(?m)" + rest).MatchString(s.out) {
-			s.t.Fatalf("%s: not in\n%s", where, s.out)
+			s.t.Fatalf("%s: the pattern does not match the output:\n%s", where, s.out)
 		}
 	case "writer":
 		s.write(where, rest)
@@ -167,7 +167,7 @@ func (s *script) server(where, verb, rest string) {
 		s.awaitEnd(where, p)
 		if status, ok := p.cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() ||
 			status.Signal() != syscall.SIGTERM {
-			s.t.Fatalf("%s: it ended with %v\n%s", where, p.cmd.ProcessState, p.log.tail(20))
+			s.t.Fatalf("%s: the server exited with %v, want SIGTERM\n%s", where, p.cmd.ProcessState, p.log.tail(20))
 		}
 	case "start":
 		s.launch(name)
@@ -175,15 +175,16 @@ func (s *script) server(where, verb, rest string) {
 	case "exit":
 		s.awaitEnd(where, p)
 		if got := fmt.Sprint(p.cmd.ProcessState.ExitCode()); got != text {
-			s.t.Fatalf("%s: it ended with %v\n%s", where, p.cmd.ProcessState, p.log.tail(20))
+			s.t.Fatalf("%s: the server exited with %v, want exit code %s\n%s",
+				where, p.cmd.ProcessState, text, p.log.tail(20))
 		}
 	case "log":
 		if _, ok := p.log.await(s.t, text); !ok {
-			s.t.Fatalf("%s: it ended without\n%s", where, p.log.tail(20))
+			s.t.Fatalf("%s: the server exited without logging %q\n%s", where, text, p.log.tail(20))
 		}
 	case "nolog":
 		if line, found := findLine([]byte(p.log.all()), text); found {
-			s.t.Fatalf("%s: %s", where, line)
+			s.t.Fatalf("%s: the log has the unwanted line %s", where, line)
 		}
 	}
 }
@@ -219,7 +220,7 @@ func (s *script) awaitEnd(where string, p *process) {
 	select {
 	case <-p.exited:
 	case <-time.After(patience):
-		s.t.Fatalf("%s: it still runs\n%s", where, p.log.tail(20))
+		s.t.Fatalf("%s: timed out waiting for the server to exit\n%s", where, p.log.tail(20))
 	}
 }
 
@@ -242,7 +243,7 @@ func (s *script) shell(where, verb, line string) {
 	case err != nil && !errors.As(err, &exit):
 		s.t.Fatalf("%s: %v", where, err)
 	case verb == "!" && err == nil:
-		s.t.Fatalf("%s: it succeeded\n%s", where, s.out)
+		s.t.Fatalf("%s: the command succeeded, want a failure; output:\n%s", where, s.out)
 	case verb != "!" && err != nil:
 		s.t.Fatalf("%s: %v\n%s", where, err, s.out)
 	case verb == "same" && s.out != before:
@@ -269,7 +270,7 @@ func (s *script) fetch(where, rest string) {
 	}
 	s.out = body.String()
 	if fmt.Sprint(r.StatusCode) != code {
-		s.t.Fatalf("%s: %s\n%s", where, r.Status, s.out)
+		s.t.Fatalf("%s: got status %s, want %s; body:\n%s", where, r.Status, code, s.out)
 	}
 }
 

@@ -27,10 +27,10 @@ func TestSignalBeforeReady(t *testing.T) {
 		m.awaitExit()
 		status, ok := m.cmd.ProcessState.Sys().(syscall.WaitStatus)
 		if !ok || !status.Signaled() || status.Signal() != sig {
-			t.Errorf("after %v it ended with %v", sig, m.cmd.ProcessState)
+			t.Errorf("after %v the member exited with %v, want termination by that signal", sig, m.cmd.ProcessState)
 		}
 		if strings.Contains(m.log.all(), "received signal") {
-			t.Errorf("it handled %v", sig)
+			t.Errorf("the member logged that it received %v, want the signal not to be handled", sig)
 		}
 	}
 }

@@ -138,7 +138,8 @@ func TestTLSCluster(t *testing.T) {
 			r.Body.Close()
 			web.CloseIdleConnections()
 			if string(body) != `{"health":"true","reason":""}` || (r.ProtoMajor == 2) != h2 {
-				t.Errorf("HTTP/%d: %s", r.ProtoMajor, body)
+				t.Errorf("GET /health over HTTP/%d = %s, want a healthy member and HTTP/2 = %v",
+					r.ProtoMajor, body, h2)
 			}
 		}
 	})
@@ -157,16 +158,16 @@ func TestTLSCluster(t *testing.T) {
 			return string(out)
 		}
 		if got := run("get", "k", "--print-value-only"); got != "2\n" {
-			t.Errorf("get: %q", got)
+			t.Errorf("etcdctl get printed %q, want 2", got)
 		}
 		if got := run("put", "k", "3"); got != "OK\n" {
-			t.Errorf("put: %q", got)
+			t.Errorf("etcdctl put printed %q, want OK", got)
 		}
 		if got := run("endpoint", "health"); strings.Count(got, "is healthy") != 2 {
-			t.Errorf("endpoint health: %s", got)
+			t.Errorf("endpoint health printed %q, want 2 healthy endpoints", got)
 		}
 		if got := run("member", "list"); strings.Count(got, ", started, ") != 3 {
-			t.Errorf("member list: %s", got)
+			t.Errorf("member list printed %q, want 3 started members", got)
 		}
 	})
 	t.Run("strangers", func(t *testing.T) { rejectStrangers(t, members[0], ca, peerCA, stranger) })
@@ -184,7 +185,7 @@ func TestTLSCluster(t *testing.T) {
 		peerCA.issue("m0")
 		peerCA.issue("m0-dials")
 		if after := serial(); after == before {
-			t.Errorf("the certificate is still %s", after)
+			t.Errorf("the certificate's serial number is still %s, want a new one", after)
 		}
 		put(first, "4") // the existing connection still works
 		// After a restart, connections in both directions use the new certificates.

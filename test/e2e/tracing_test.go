@@ -139,7 +139,8 @@ func TestTracing(t *testing.T) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.names) != len(want) || !c.services["service.instance.id=m0 service.name=shop "] {
-		t.Errorf("%d spans of %v", len(c.names), c.services)
+		t.Errorf("got %d span names from services %v, want %d from instance m0 of shop",
+			len(c.names), c.services, len(want))
 	}
 }
 

@@ -200,13 +200,14 @@ func TestLogKeys(t *testing.T) {
 		}
 		top := m.inspect("top --keys", "")
 		if strings.Contains(top, key) != shown {
-			t.Errorf("--log-keys=%v: top shows\n%s", shown, top)
+			t.Errorf("--log-keys=%v: want keys shown only if true; top printed:\n%s", shown, top)
 		}
 		m.terminate()
 		log := m.log.all()
 		if strings.Contains(slow, key) != shown || strings.Contains(log, key) != shown ||
 			!strings.Contains(log, "failed to apply request") {
-			t.Errorf("--log-keys=%v:\n%s\n%s", shown, slow, log)
+			t.Errorf("--log-keys=%v: want the failed request logged, and keys shown only if true; got:\n%s\n%s",
+				shown, slow, log)
 		}
 	}
 }

@@ -68,15 +68,15 @@ func TestUsersOfClientv3(t *testing.T) {
 	}
 	watch := ann.Watch(ctx, "ann/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	if r := <-watch; !r.Created || r.Err() != nil {
-		t.Fatalf("ann's watch: %+v, %v", r, r.Err())
+		t.Fatalf("ann's first watch response = %+v, %v; want Created", r, r.Err())
 	}
 	must(ann.Put(ctx, "ann/1", "v"))(t)
 	if r := <-watch; len(r.Events) != 1 {
-		t.Fatalf("ann received %+v", r)
+		t.Fatalf("ann's watch response = %+v, want one event", r)
 	}
 	for r := range ann.Watch(ctx, "bob/") {
 		if !r.Canceled || !strings.Contains(r.Err().Error(), "permission denied") {
-			t.Errorf("ann watches bob: %+v, %v", r, r.Err())
+			t.Errorf("ann's watch of bob/ = %+v, %v; want it canceled with \"permission denied\"", r, r.Err())
 		}
 	}
 	_, err := ann.Txn(ctx).Then(clientv3.OpPut("ann/1", "w")).Else(clientv3.OpGet("bob/1")).Commit()
@@ -148,7 +148,7 @@ func TestUsersOfProxy(t *testing.T) {
 	must(ann.Put(ctx, "ann/1", "v"))(t)
 	for range 2 {
 		if r := must(ann.Get(ctx, "ann/1", clientv3.WithSerializable()))(t); len(r.Kvs) != 1 {
-			t.Errorf("ann reads %v", r.Kvs)
+			t.Errorf("Get(ann/1) as ann = %v, want one key", r.Kvs)
 		}
 	}
 	if _, err := clientOf(t, addr).Get(ctx, "ann/1", clientv3.WithSerializable()); !errors.Is(err, rpctypes.ErrUserEmpty) {
@@ -192,7 +192,8 @@ func TestUsersOfGateway(t *testing.T) {
 		body := strings.ReplaceAll(string(must(io.ReadAll(r.Body))(t)), `, "`, `,"`)
 		r.Body.Close()
 		if r.StatusCode != row.code || !strings.Contains(body, row.body) {
-			t.Errorf("%q asks for %s: %d %s", row.token, row.key, r.StatusCode, body)
+			t.Errorf("reading with token %q, key %s: got %d %s, want %d and %q",
+				row.token, row.key, r.StatusCode, body, row.code, row.body)
 		}
 	}
 }
@@ -281,7 +282,8 @@ func TestUsersByCertificate(t *testing.T) {
 		web.CloseIdleConnections()
 		if r.StatusCode != http.StatusBadRequest ||
 			!strings.HasPrefix(body, "CommonName of client sending a request against gateway will be ignored") {
-			t.Errorf("HTTP/%d to the gateway: %d %s", r.ProtoMajor, r.StatusCode, body)
+			t.Errorf("HTTP/%d request to the gateway = %d %s, want 400 with the CommonName error",
+				r.ProtoMajor, r.StatusCode, body)
 		}
 	}
 }

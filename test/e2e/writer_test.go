@@ -85,7 +85,7 @@ func (w *writer) stop(t *testing.T) {
 	<-w.stopped
 	defer w.client.Close()
 	if w.failed != nil {
-		t.Fatal(w.failed)
+		t.Fatalf("the background writer failed: %v", w.failed)
 	}
 	r, err := w.client.Get(testContext(t), w.prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {

@@ -168,11 +168,11 @@ func TestPromotedByEtcd35(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(list.Members) != 2 || list.Members[0].IsLearner || list.Members[1].IsLearner {
-		t.Errorf("members %v", list.Members)
+		t.Errorf("members = %v, want two voters", list.Members)
 	}
 	first, err1 := atA.HashKV(ctx, a.client, 0)
 	second, err2 := atB.HashKV(ctx, b.client, 0)
 	if err := errors.Join(err1, err2); err != nil || first.Hash != second.Hash {
-		t.Errorf("hashes %v and %v, %v", first, second, err)
+		t.Errorf("hashes = %v and %v, error %v; want equal hashes", first, second, err)
 	}
 }

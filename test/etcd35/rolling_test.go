@@ -94,11 +94,11 @@ func replaceMembers(t *testing.T, old, keelson string) {
 		}
 		hashes = append(hashes, hash.Hash)
 		if len(ttl.Keys) != 1 || !strings.HasPrefix(status.Version, "3.7.") {
-			t.Errorf("%s: lease %+v, version %s", m.name, ttl, status.Version)
+			t.Errorf("%s: lease %+v, version %s; want one attached key and version 3.7", m.name, ttl, status.Version)
 		}
 	}
 	if hashes[0] != hashes[1] || hashes[0] != hashes[2] {
-		t.Errorf("the members' hashes are %v", hashes)
+		t.Errorf("the members' hashes = %v, want all equal", hashes)
 	}
 	t.Logf("%d writes", n)
 }

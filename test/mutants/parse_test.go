@@ -61,7 +61,7 @@ func TestParseAndApply(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, _ := os.ReadFile(file); string(got) != before {
-			t.Errorf("%s leaves %q", bugs[i].name, got)
+			t.Errorf("%s left the file as %q, want %q", bugs[i].name, got, before)
 		}
 	}
 	if err := os.WriteFile(file, []byte("one\none\n"), 0o600); err != nil {
@@ -77,7 +77,7 @@ func TestBadLists(t *testing.T) {
 		"== no title\n", "== a: b\n+++ x\n-y\n", "== a: b\ntest ./x\n", "== a: b\ntest ./x\nnonsense\n",
 	} {
 		if _, err := parse("x.diff", text); err == nil {
-			t.Errorf("%q is accepted", text)
+			t.Errorf("parse(%q) succeeded, want an error", text)
 		}
 	}
 }

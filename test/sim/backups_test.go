@@ -112,7 +112,8 @@ func (s *scenario) canRestore(b *bucket, revision int64, acked []int64) {
 	has, last := map[int64]bool{}, int64(0)
 	must(s.t, state.Content.Records(func(rev base.Revision, _ bool, _ []byte) bool {
 		if rev.Main != last+1 && last > r.Bases[0].Revision {
-			s.t.Errorf("revision %d: %d follows %d", revision, rev.Main, last)
+			s.t.Errorf("restoring revision %d: record %d follows %d, want consecutive revisions",
+				revision, rev.Main, last)
 		}
 		has[rev.Main], last = true, rev.Main
 		return true
@@ -120,7 +121,7 @@ func (s *scenario) canRestore(b *bucket, revision int64, acked []int64) {
 	must(s.t, state.Close())
 	for _, rev := range acked {
 		if rev > r.Bases[0].Revision && rev <= revision && !has[rev] {
-			s.t.Errorf("revision %d is restored without %d", revision, rev)
+			s.t.Errorf("the restore of revision %d lacks the acknowledged revision %d", revision, rev)
 		}
 	}
 	if last != revision {
@@ -214,7 +215,7 @@ func TestBackupsGoOn(t *testing.T) {
 		b.set(false)
 		passTime(context.Background(), 7*time.Minute) // the longest pause after an error
 		if c := s.saved(b, revision); len(c.Gaps) > 0 || len(c.Bases) != 1 {
-			t.Errorf("gaps %v, bases %v", c.Gaps, c.Bases)
+			t.Errorf("backup has gaps %v and bases %v, want no gaps and one base", c.Gaps, c.Bases)
 		}
 		for i := 7; i < len(acked); i += 31 {
 			s.canRestore(b, acked[i], acked)
@@ -256,7 +257,7 @@ func TestPowerCutsDuringBackups(t *testing.T) {
 			s.compact(s.put("k"))
 			s.revive(last)
 			if c := s.saved(b, s.put("k")); len(c.Gaps) > 0 {
-				t.Errorf("object %d, stored %v: gaps %v", store, finished, c.Gaps)
+				t.Errorf("object %d, stored = %v: backup has gaps %v, want none", store, finished, c.Gaps)
 			}
 		})
 	}
@@ -283,12 +284,12 @@ func TestBackupGap(t *testing.T) {
 			passTime(context.Background(), 10*time.Second)
 		}
 		if pinned := s.backupStatus().PinnedBytes; pinned > 30_000 {
-			t.Errorf("%d bytes are kept", pinned)
+			t.Errorf("PinnedBytes = %d, want at most 30000", pinned)
 		}
 		b.set(false)
 		passTime(context.Background(), 7*time.Minute)
 		if c := s.saved(b, revision); len(c.Gaps) != 1 || len(c.Bases) != 2 {
-			t.Errorf("gaps %v, bases %v", c.Gaps, c.Bases)
+			t.Errorf("backup has gaps %v and bases %v, want one gap and two bases", c.Gaps, c.Bases)
 		}
 		if st := s.backupStatus(); len(st.Gaps) != 1 || st.Error != "" {
 			t.Errorf("backup status = %v, want one gap and no error", st)
@@ -309,7 +310,7 @@ func TestFullBackupDisk(t *testing.T) {
 		b.disk.SetQuota(0)
 		revision := s.put("k")
 		if c := s.saved(b, revision); len(c.Gaps) > 0 || len(c.Bases) != 1 {
-			t.Errorf("gaps %v, bases %v", c.Gaps, c.Bases)
+			t.Errorf("backup has gaps %v and bases %v, want no gaps and one base", c.Gaps, c.Bases)
 		}
 	})
 }
@@ -327,7 +328,7 @@ func TestOtherDisk(t *testing.T) {
 			must(t, b.disk.RemoveAll(mount[1]))
 			must(t, b.disk.Rename(mount[0], mount[1]))
 			if c := s.saved(b, s.put("k")); len(c.Gaps) > 0 {
-				t.Errorf("gaps %v", c.Gaps)
+				t.Errorf("backup has gaps %v, want none", c.Gaps)
 			}
 		}
 		revision := s.put("k")
@@ -354,7 +355,7 @@ func TestBackupClock(t *testing.T) {
 			s.c.must("another base", func() bool { return len(s.saved(b, s.put("k")).Bases) >= i+2 })
 		}
 		if c := s.saved(b, s.put("k")); len(c.Gaps) > 0 {
-			t.Errorf("gaps %v", c.Gaps)
+			t.Errorf("backup has gaps %v, want none", c.Gaps)
 		}
 	})
 }

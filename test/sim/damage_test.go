@@ -275,10 +275,10 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*node)) {
 	if err != nil {
 		s.isRejected(err)
 		if want == whole || want == earlier {
-			t.Errorf("refused: %v", err)
+			t.Errorf("the member refused to start: %v; want it to start", err)
 		}
 	} else if want == rejected {
-		t.Error("it starts")
+		t.Error("the member started, want it to refuse to start")
 	}
 	if members > 1 {
 		s.write(5) // the others continue

@@ -136,7 +136,7 @@ func TestDivergenceRepaired(t *testing.T) {
 						}
 					})
 					if took := time.Since(start); !errors.Is(err, repair.ErrRestart) || took > 15*time.Second || s.c.leader() == l {
-						t.Fatalf("%v after %v", err, took)
+						t.Fatalf("got %v after %v, want ErrRestart within 15s and a different leader", err, took)
 					}
 					e.end(s.b)
 					s.c.must("its end", s.b.hasEnded)
@@ -146,7 +146,8 @@ func TestDivergenceRepaired(t *testing.T) {
 					)
 					must(t, err)
 					if r := left.Report; r.Data != lostquorum.Damaged || !strings.Contains(r.Damage, "differs") {
-						t.Errorf("etcdutl recover reports %s: %s", r.Data, r.Damage)
+						t.Errorf("etcdutl recover reports %s: %s; want damaged data with \"differs\" in the reason",
+							r.Data, r.Damage)
 					}
 					must(t, left.Close())
 					s.b.damaged = true
@@ -188,7 +189,7 @@ func TestDivergenceStays(t *testing.T) {
 				s.wantWithdrawn(victims...)
 				for _, b := range s.c.present() {
 					if l := b.life.Load(); l != nil && len(l.Ended()) > 0 {
-						t.Errorf("%s stops", b.name)
+						t.Errorf("%s stopped, want it to keep running", b.name)
 					}
 				}
 			})

@@ -50,7 +50,7 @@ func TestMachineClock(t *testing.T) {
 			real,
 		); mine != time.Second ||
 			bubble != 2*time.Second {
-			t.Errorf("a slow clock counts %v in %v", mine, bubble)
+			t.Errorf("the slow clock advanced %v in %v, want 1s in 2s", mine, bubble)
 		}
 		c.run(1)
 
@@ -107,7 +107,7 @@ func TestNetworkCarries(t *testing.T) {
 		near.Close()
 		got, err := io.ReadAll(far)
 		if string(got) != "abcdef" || err != nil {
-			t.Errorf("read %q, %v", got, err)
+			t.Errorf("ReadAll() = %q, %v; want \"abcdef\"", got, err)
 		}
 		if clock.Real.Now(clock.Real{}).Sub(start) < n.usual.delay {
 			t.Error("it took no time")
@@ -133,7 +133,7 @@ func TestNetworkFaults(t *testing.T) {
 		far.SetReadDeadline(time.Time{})
 		n.freeze(1, false)
 		if k, err := far.Read(buf); string(buf[:k]) != "frozen" {
-			t.Errorf("read %q, %v", buf[:k], err)
+			t.Errorf("Read() = %q, %v; want \"frozen\"", buf[:k], err)
 		}
 
 		n.change(weather{swallowed: true}, link{0, 1})

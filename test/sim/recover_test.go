@@ -112,7 +112,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 		t.Fatalf("reading the plan: exit code %d, JSON error %v: %s", rc, err, stderr)
 	}
 	if want := survivors >= members-membership.Quorum(members)+1; p.NothingLost != want {
-		t.Errorf("nothing lost: %v; the reports:\n%s", p.NothingLost, reports)
+		t.Errorf("NothingLost = %v, want %v; reports:\n%s", p.NothingLost, want, reports)
 	}
 	b := s.c.nodes[int(p.Survivor.Name[1]-'0')]
 	s.takePlan(disk, b)
@@ -266,7 +266,7 @@ func TestRecoverPowerCuts(t *testing.T) {
 			report, _ := util(b.disk, "report", dataDir)
 			must(t, vfs.WriteFile(b.disk, "report", []byte(report)))
 			if _, ok := util(b.disk, "plan", "report", "-o", "plan"); !ok {
-				t.Fatal(report)
+				t.Fatalf("recover plan failed for the report:\n%s", report)
 			}
 			var p lostquorum.Plan
 			text, err := vfs.ReadFile(b.disk, "plan", 1<<20)
@@ -320,7 +320,8 @@ func TestRecoverPowerCuts(t *testing.T) {
 				}
 				seen[state]++
 				if _, ok := util(disk, "apply", "plan", dataDir, "--yes"); !ok || state == "" || whose(disk) != p.NewCluster {
-					t.Fatalf("step %d: %q, then %v, %q", step, state, ok, whose(disk))
+					t.Fatalf("step %d: state %q, second apply succeeded = %v, cluster %q; want success and cluster %q",
+						step, state, ok, whose(disk), p.NewCluster)
 				}
 			}
 			if seen[p.Cluster] == 0 || seen[p.NewCluster] == 0 {
@@ -395,7 +396,7 @@ func TestRecoverDamage(t *testing.T) {
 					case got.Log && got.Revision == want.Revision && got.Hashes[len(got.Hashes)-1] == want.Hashes[len(want.Hashes)-1]:
 						seen[got.Data]++
 					default:
-						t.Errorf("%s: %+v %s, want %+v", file, got, stderr, want)
+						t.Errorf("%s: report = %+v, stderr %q; want %+v", file, got, stderr, want)
 					}
 				}
 			}

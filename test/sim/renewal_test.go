@@ -92,13 +92,13 @@ func (s *scenario) isRenewed(kind string, old base.MemberID) {
 	s.allVote()
 	s.equal()
 	if id := s.b.life.Load().ID(); (id != old) != (kind == scrub.Identity) {
-		s.t.Errorf("%s: member %s is %s now", kind, old, id)
+		s.t.Errorf("%s: member ID went from %s to %s, want a new ID only after damage to the identity", kind, old, id)
 	}
 	if got := scrub.ReadRepairs(s.b.disk, memberDir+"/scrub"); len(got) != 1 || got[0].Kind != kind {
 		s.t.Errorf("repairs %v, want one of kind %s", got, kind)
 	}
 	if kept := s.named(dataDir, datadir.ReplacedPrefix); len(kept) != 1 {
-		s.t.Errorf("kept: %v", kept)
+		s.t.Errorf("replaced directories = %v, want one", kept)
 	}
 	// The member can restart, and it is the only member that has the last writes when the leader is lost.
 	s.b.powerCut(memfs.CrashLose)
@@ -251,7 +251,7 @@ func TestRenewalLayouts(t *testing.T) {
 			s.allVote()
 			s.allEqual(25 * time.Second)
 			if got := s.b.life.Load().Scrub.Counts().Repaired; got[kind] != 1 {
-				t.Errorf("%s: repaired %v", kind, got)
+				t.Errorf("repair counts = %v, want 1 for %s", got, kind)
 			}
 		})
 	}
@@ -271,10 +271,10 @@ func (s *scenario) staysDown(reason string) {
 	err := s.b.start(context.Background())
 	s.isRejected(err)
 	if err == nil || !strings.Contains(err.Error(), reason) {
-		s.t.Fatalf("%v, want %q", err, reason)
+		s.t.Fatalf("got error %v, want one containing %q", err, reason)
 	}
 	if after := state(); after != before {
-		s.t.Errorf("before: %s\nafter: %s", before, after)
+		s.t.Errorf("the state changed:\nbefore: %s\nafter: %s", before, after)
 	}
 }
 

@@ -175,7 +175,7 @@ func (s *scenario) readsAll(b *node) {
 	}
 	for _, kv := range r.Kvs {
 		if string(kv.Value) != string(make([]byte, 99+s.c.seed)) {
-			s.t.Errorf("%s returns %v", b.name, kv)
+			s.t.Errorf("%s returned %v, want the value that was written", b.name, kv)
 		}
 	}
 }
@@ -186,7 +186,7 @@ func (s *scenario) repairs(b *node, name string) {
 	s.t.Helper()
 	first := s.scrub(b)
 	if _, err := b.disk.Stat(name); len(first) == 0 && err == nil {
-		s.t.Errorf("%s finds nothing", b.name)
+		s.t.Errorf("the scrub of %s found no damage", b.name)
 	}
 	for _, d := range first {
 		if d.Repair == "" {
@@ -195,7 +195,7 @@ func (s *scenario) repairs(b *node, name string) {
 	}
 	for _, d := range s.scrub(b) {
 		if !slices.ContainsFunc(first, func(o *keelsonv1.Damage) bool { return o.File == d.File }) {
-			s.t.Errorf("%s finds more: %v", b.name, d)
+			s.t.Errorf("a later scrub of %s found damage that the first did not: %v", b.name, d)
 		}
 	}
 }

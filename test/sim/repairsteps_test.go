@@ -65,7 +65,7 @@ func TestRepairStepsRejected(t *testing.T) {
 			must(t, err)
 			ask("replace", scrub.Identity, old, "does not add itself again")
 			if all := c.Members.All(); len(all) != 2 {
-				t.Errorf("members: %v", all)
+				t.Errorf("members = %v, want two", all)
 			}
 		})
 	}

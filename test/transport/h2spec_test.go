@@ -205,7 +205,7 @@ func (v verdict) id() string {
 func judge(t *testing.T, names []string, results [][]verdict) {
 	for i, name := range names {
 		if len(results[i]) < 140 {
-			t.Errorf("%s: h2spec has only %d verdicts", name, len(results[i]))
+			t.Errorf("%s: h2spec returned %d results, want at least 140", name, len(results[i]))
 		}
 		for _, v := range results[i] {
 			if v.Result != "failed" {

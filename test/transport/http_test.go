@@ -239,7 +239,7 @@ func (w *wire) statuses(t *testing.T, n int) map[uint32]string {
 	for open > 0 {
 		f, err := w.from.ReadFrame()
 		if err != nil {
-			t.Fatalf("%v after %v", err, result)
+			t.Fatalf("ReadFrame() failed: %v; received so far: %v", err, result)
 		}
 		if h, ok := f.(*http2.MetaHeadersFrame); ok {
 			for _, field := range h.Fields {

@@ -63,7 +63,7 @@ func until(t *testing.T, s *server, what string, ok func(measure) bool) {
 	for limit := deadline(); !ok(s.tell(t, "measure")); <-tick.C {
 		if time.Now().After(limit) {
 			s.tell(t, "stacks")
-			t.Fatalf("%s: %s: not within %v\n%s", s.engine, what, responseTimeout, s.said)
+			t.Fatalf("%s: timed out waiting for %s after %v; output:\n%s", s.engine, what, responseTimeout, s.said)
 		}
 	}
 }

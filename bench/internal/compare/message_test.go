@@ -105,7 +105,7 @@ func TestChecks(t *testing.T) {
 
 func TestAppendKey(t *testing.T) {
 	if got := string(appendKey(nil, "/a/", 1203)); got != "/a/0000001203" {
-		t.Error(got)
+		t.Errorf("appendKey(nil, \"/a/\", 1203) = %q, want /a/0000001203", got)
 	}
 }
 

@@ -50,7 +50,7 @@ func TestReport(t *testing.T) {
 	}
 	// The ratio of the medians is 400/150, and the ratios of the rounds are 200/100 and 600/200.
 	if got := back.Works[0].Ratios[rate]; got.Median < 2.66 || got.Median > 2.67 || got.Min != 2 || got.Max != 3 {
-		t.Errorf("ratio of rates %+v", got)
+		t.Errorf("ratio of rates = %+v, want median 2.67, min 2 and max 3", got)
 	}
 	var out strings.Builder
 	back.Works[0].goals = r.Works[0].goals
@@ -59,7 +59,7 @@ func TestReport(t *testing.T) {
 	back.printGoals(&out)
 	for _, want := range []string{"x2.67", "2.00..3.00", "| CPU us/op | at most x0.25 | x0.31 (0.25..0.40) | **not reached** |", "| at least x2.00 | x2.67 (2.00..3.00) | reached |", "| at most 3.00 | 2.00 (2.00..2.00) | reached |"} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("no %q in\n%s", want, out.String())
+			t.Errorf("the report does not contain %q:\n%s", want, out.String())
 		}
 	}
 }
@@ -99,13 +99,13 @@ func TestStages(t *testing.T) {
 			for _, w := range st.works {
 				name := st.name + "/" + w.name
 				if seen[name] || w.run == nil || !regexp.MustCompile(`^[a-z0-9-]+/[a-z0-9-]+$`).MatchString(name) {
-					t.Errorf("work %q", name)
+					t.Errorf("workload %q is a duplicate, has no run function, or has a malformed name", name)
 				}
 				seen[name] = true
 			}
 		}
 		if len(seen) < 10 {
-			t.Errorf("%d works", len(seen))
+			t.Errorf("got %d workloads, want at least 10", len(seen))
 		}
 	}
 }
@@ -136,6 +136,6 @@ func TestOverview(t *testing.T) {
 	}
 	if strings.Count(chart, `class="keelson"`) != 1 || !strings.Contains(chart, "write, 1000 clients</text>") ||
 		!strings.Contains(chart, ">31 %</text>") {
-		t.Error(chart)
+		t.Errorf("want a chart with one Keelson bar, for \"write, 1000 clients\" at 31 %%; got:\n%s", chart)
 	}
 }

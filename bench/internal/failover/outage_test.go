@@ -21,7 +21,7 @@ func TestSee(t *testing.T) {
 		{Begin: at(20), End: at(120)},
 	}, begin)
 	if v.next != 110*time.Millisecond || v.gap != 100*time.Millisecond || v.failed != 1 {
-		t.Errorf("%+v", v)
+		t.Errorf("outage = %+v, want next 110ms, gap 100ms and 1 failure", v)
 	}
 	if _, ok := next([]load.Sample{{Begin: at(5), End: at(20), Err: lost}}, begin); ok {
 		t.Error("a failed write counts as one")
@@ -37,9 +37,9 @@ func TestMedianBounds(t *testing.T) {
 		t.Errorf("of 20 values from the %dth to the %dth", low, high)
 	}
 	if low, high := medianBounds(d[:1]); low != 1 || high != 1 {
-		t.Errorf("of one value %d to %d", low, high)
+		t.Errorf("medianBounds of one value = %d, %d; want 1, 1", low, high)
 	}
 	if low, high := medianBounds(nil); low != 0 || high != 0 {
-		t.Errorf("of none %d to %d", low, high)
+		t.Errorf("medianBounds(nil) = %d, %d; want 0, 0", low, high)
 	}
 }

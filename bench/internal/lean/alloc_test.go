@@ -101,7 +101,7 @@ func TestNoAllocations(t *testing.T) {
 		t.Errorf("%v allocations per step of some ten requests", n)
 	}
 	if a.ended-before < 1000 {
-		t.Errorf("%d requests in a thousand steps", a.ended-before)
+		t.Errorf("%d requests completed in 1000 steps, want at least 1000", a.ended-before)
 	}
 }
 

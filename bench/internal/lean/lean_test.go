@@ -111,11 +111,11 @@ func TestCalls(t *testing.T) {
 			&res,
 		); err != nil || !bytes.Equal(res.PrevKv.Key, key) ||
 			res.PrevKv.Version != int64(i+1) {
-			t.Fatalf("response %v %v", &res, err)
+			t.Fatalf("response = %v, %v; want the previous key %q at version %d", &res, err, key, i+1)
 		}
 		if i%7 == 0 {
 			if b, err = c.Call(get, encode(t, &pb.RangeRequest{Key: key, Limit: 3})); err != nil || len(b) < 3 {
-				t.Fatalf("%d bytes, %v", len(b), err)
+				t.Fatalf("Range returned %d bytes, %v; want at least 3 bytes", len(b), err)
 			}
 		}
 	}
@@ -154,7 +154,7 @@ func TestRejections(t *testing.T) {
 		_, err := c.Call(put, encode(t, &pb.PutRequest{Key: []byte("refused")}))
 		var e *Error
 		if !errors.As(err, &e) || e.Code != int(codes.InvalidArgument) || e.Message != "100 % refused" {
-			t.Errorf("error %v", err)
+			t.Errorf("got error %v, want InvalidArgument with the server's message", err)
 		}
 	}
 	if _, err := c.Call("/no/Such", nil); err == nil {
@@ -244,7 +244,7 @@ func TestClosedFails(t *testing.T) {
 		Next:  func(_ int, b []byte) (Method, int, []byte, bool) { return put, 0, b, true },
 		Check: func(int, int, []byte) error { return errors.New("wrong") }}
 	if _, err := l.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "wrong") {
-		t.Errorf("error %v", err)
+		t.Errorf("Run() = %v, want an error containing \"wrong\"", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	l.Check = func(int, int, []byte) error { cancel(); return nil }
@@ -270,7 +270,7 @@ func TestChangesTable(t *testing.T) {
 		"cut off":           {[]byte{0x00, 9, 'a'}, true},
 	} {
 		if got := changesTable(c.block); got != c.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: changesTable() = %v, want %v", name, got, c.want)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 func TestQuantiles(t *testing.T) {
 	d := []time.Duration{4, 1, 3, 2}
 	if got := Median(d); got != 2 { // 2.5, as whole nanoseconds
-		t.Errorf("median %d", got)
+		t.Errorf("Median(%v) = %d, want 2", d, got)
 	}
 	for q, want := range map[float64]time.Duration{0: 1, 0.5: 3, 0.99: 4, 1: 4} {
 		if got := Quantile(d, q); got != want {
@@ -43,15 +43,16 @@ func TestClosed(t *testing.T) {
 			func() error { edges++; return nil },
 		)
 		if err != nil || edges != 2 {
-			t.Fatalf("%d edges, %v", edges, err)
+			t.Fatalf("got %d edges and error %v, want 2 and nil", edges, err)
 		}
 		// Requests complete after 3, 6, ... 24 ms. The rejected client's requests complete after 3 and 16 ms,
 		// because that client pauses for 10 ms. Only requests that complete between 5 and 25 ms count.
 		if len(res.Took[0]) != 2*7 || len(res.Took[1]) != 7 || res.Errors != 1 || res.LastError == nil {
-			t.Errorf("responses %d and %d, errors %d (%v)", len(res.Took[0]), len(res.Took[1]), res.Errors, res.LastError)
+			t.Errorf("got %d and %d responses and %d errors (last: %v), want 14, 7 and 1",
+				len(res.Took[0]), len(res.Took[1]), res.Errors, res.LastError)
 		}
 		if res.Elapsed != 20*time.Millisecond || res.Took[0][0] != 3*time.Millisecond {
-			t.Errorf("measured for %v, a request took %v", res.Elapsed, res.Took[0][0])
+			t.Errorf("elapsed time %v, first latency %v; want 20ms and 3ms", res.Elapsed, res.Took[0][0])
 		}
 	})
 }
@@ -68,7 +69,7 @@ func TestClosedInterrupted(t *testing.T) {
 		func() error { return nil },
 	)
 	if !errors.Is(err, context.Canceled) {
-		t.Errorf("error %v", err)
+		t.Errorf("got error %v, want context.Canceled", err)
 	}
 }
 
@@ -102,11 +103,11 @@ func TestPaced(t *testing.T) {
 			failed++
 		}
 		if s.Took() < 0 {
-			t.Errorf("a request took %s", s.Took())
+			t.Errorf("a request took %s, want a nonnegative duration", s.Took())
 		}
 	}
 	if failed != 1 || len(samples) < 5 {
-		t.Errorf("%d of %d failed", failed, len(samples))
+		t.Errorf("%d of %d requests failed, want 1 of at least 5", failed, len(samples))
 	}
 	if rest := p.Since(samples[2].End); len(rest) > len(samples)-2 || len(rest) == 0 {
 		t.Errorf("%d of %d samples since the third", len(rest), len(samples))
@@ -118,7 +119,7 @@ func TestPaced(t *testing.T) {
 func TestHistogram(t *testing.T) {
 	for _, d := range []time.Duration{0, 1, 127, 128, 255, 256, 257, 1000, 123_456, time.Second, 10 * time.Minute} {
 		if got := valueOf(bucketOf(d)); bucketOf(got) != bucketOf(d) || got < d-d/100 || got > d+d/100 {
-			t.Errorf("%d is counted as %d", d, got)
+			t.Errorf("valueOf(bucketOf(%d)) = %d, want a value in the same bucket and within 1%%", d, got)
 		}
 	}
 	var a, b Histogram
@@ -136,7 +137,7 @@ func TestHistogram(t *testing.T) {
 	b.Add(1 << 62)
 	a.Merge(&b)
 	if a.N() != 1002 {
-		t.Errorf("%d values", a.N())
+		t.Errorf("N() after Merge = %d, want 1002", a.N())
 	}
 	for q, want := range map[float64]time.Duration{0.5: 500 * time.Microsecond, 0.99: 990 * time.Microsecond} {
 		if got := a.Quantile(q); got < want-want/50 || got > want+want/50 {
@@ -144,14 +145,14 @@ func TestHistogram(t *testing.T) {
 		}
 	}
 	if a.Quantile(1) < time.Minute {
-		t.Errorf("the longest is %v", a.Quantile(1))
+		t.Errorf("Quantile(1) = %v, want at least 1m", a.Quantile(1))
 	}
 }
 
 func TestRatio(t *testing.T) {
 	s, ok := Ratio([]float64{1, 2, 9}, []float64{2, 2, 3, 5})
 	if !ok || s.Median != 2/2.5 || s.Min != 0.5 || s.Max != 3 {
-		t.Errorf("%+v %v", s, ok)
+		t.Errorf("Ratio() = %+v, %v; want median 0.8, min 0.5, max 3 and true", s, ok)
 	}
 	if _, ok := Ratio([]float64{1}, []float64{0}); ok {
 		t.Error("a ratio to zero is not refused")

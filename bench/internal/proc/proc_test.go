@@ -27,7 +27,7 @@ other 4e+06
 func TestStatusOf(t *testing.T) {
 	f, err := statusOf(os.Getpid(), "VmHWM", "VmRSS", "RssAnon")
 	if err != nil || f[0] < f[1] || f[1] < f[2] || f[2] == 0 {
-		t.Errorf("%d %v", f, err)
+		t.Errorf("statusOf() = %d, %v; want VmHWM >= VmRSS >= RssAnon > 0", f, err)
 	}
 	if _, err := statusOf(0, "VmRSS"); err == nil {
 		t.Error("a process that does not exist has a status")
@@ -41,7 +41,7 @@ func TestFreePorts(t *testing.T) {
 	}
 	slices.Sort(ports)
 	if len(slices.Compact(ports)) != 6 || ports[0] < lowestPort || ports[5] >= highestPort {
-		t.Errorf("ports %d", ports)
+		t.Errorf("ports = %d, want 6 distinct ports in [%d, %d)", ports, lowestPort, highestPort)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestNewCluster(t *testing.T) {
 		t.Error(err)
 	}
 	if got := c.Others(1); !slices.Equal(got, []int{0, 2}) {
-		t.Errorf("others %d", got)
+		t.Errorf("Others(1) = %d, want [0 2]", got)
 	}
 	c.Close()
 }
@@ -73,7 +73,7 @@ func TestMemberThatEnds(t *testing.T) {
 	}
 	defer c.Close()
 	if err := c.Start(t.Context()); err == nil {
-		t.Fatal("started")
+		t.Fatal("Start succeeded, want an error")
 	}
 	if c.Err() == nil {
 		t.Error("Err returns no error")
@@ -89,7 +89,7 @@ func TestCountOf(t *testing.T) {
 	}
 	for _, name := range []string{"bad", "none", "absent"} {
 		if _, err := countOf(text, name); err == nil {
-			t.Errorf("%s has a value", name)
+			t.Errorf("countOf(%q) succeeded, want an error", name)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestCPUTime(t *testing.T) {
 	}
 	after, err := cpuTime(os.Getpid())
 	if err != nil || after <= before {
-		t.Errorf("%v after %v, %v", after, before, err)
+		t.Errorf("cpuTime() = %v, %v; want more than the earlier %v", after, err, before)
 	}
 	if _, err := cpuTime(1 << 22); err == nil {
 		t.Error("a process that does not exist has used time")

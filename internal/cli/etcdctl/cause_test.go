@@ -59,10 +59,10 @@ func TestCause(t *testing.T) {
 			err := c.explain(t.Context(), context.DeadlineExceeded, clientv3.Config{TLS: row.tls}, row.endpoint)
 			if !strings.HasPrefix(err.Error(), context.DeadlineExceeded.Error()) || !strings.Contains(err.Error(), row.want) ||
 				row.want == "" && err != context.DeadlineExceeded {
-				t.Errorf("%q, want %q", err, row.want)
+				t.Errorf("explain() = %q, want the deadline error with cause %q", err, row.want)
 			}
 			if again := c.withCause(err, clientv3.Config{}, closed); row.want != "" && again != err {
-				t.Errorf("a second cause: %v", again)
+				t.Errorf("withCause() = %v, want the error unchanged because it already has a cause", again)
 			}
 		})
 	}

@@ -93,13 +93,13 @@ func TestCheckPerf(t *testing.T) {
 		"Defragmenting \"demo:2379\"\nDefragmented \"demo:2379\"\n" +
 		"PASS: Throughput is 151 writes/s\nPASS\n"
 	if rc > exitError || report != want {
-		t.Errorf("rc %d, report %q", rc, report)
+		t.Errorf("check perf: exit code %d, report %q; want at most %d and %q", rc, report, exitError, want)
 	}
 	if puts != 9000 && puts != 9001 { // 150 a second for a minute
-		t.Errorf("%d writes", puts)
+		t.Errorf("got %d writes, want 9000 or 9001", puts)
 	}
 	if !strings.HasPrefix(stderr, "60 / 60 [---") || !strings.HasSuffix(stderr, "-] 100.00% 1 p/s\n") {
-		t.Errorf("progress %q", stderr)
+		t.Errorf("progress = %q, want a full bar at 60 / 60", stderr)
 	}
 	wantCalls := []string{
 		`Range {"key":"bWlzc2luZw==","range_end":"bWlzc2luaA==","limit":1}`,
@@ -107,7 +107,7 @@ func TestCheckPerf(t *testing.T) {
 		`Compact {"revision":14,"physical":true}`,
 	}
 	if strings.Join(calls, "\n") != strings.Join(wantCalls, "\n") {
-		t.Errorf("calls %q", calls)
+		t.Errorf("calls = %q, want %q", calls, wantCalls)
 	}
 }
 
@@ -121,16 +121,16 @@ func TestCheckPerfInterrupted(t *testing.T) {
 		Clock: frozenClock{}, Interrupts: func() <-chan struct{} { return interrupts },
 	}, "perf", "--prefix=missing")
 	if rc != exitError {
-		t.Errorf("rc %d", rc)
+		t.Errorf("check perf: exit code %d, want %d", rc, exitError)
 	}
 	if strings.HasSuffix(stderr, "Error: context canceled\n") {
 		return
 	}
 	if !strings.HasPrefix(stdout, "FAIL: Throughput too low: 1 writes/s\n") || !strings.HasSuffix(stdout, "FAIL\n") {
-		t.Errorf("report %q", stdout)
+		t.Errorf("report = %q, want a failure for low throughput", stdout)
 	}
 	if last := calls[len(calls)-1]; !strings.HasPrefix(last, "DeleteRange ") {
-		t.Errorf("last call %s", last)
+		t.Errorf("last call = %s, want DeleteRange", last)
 	}
 }
 
@@ -177,7 +177,8 @@ func TestLoadStats(t *testing.T) {
 	all.seconds = 2
 	if all.perSecond() != 1.5 || all.slowest != 8 || math.Abs(all.stddev()-math.Sqrt(26.0/3)) > 1e-9 ||
 		all.errors["e"] != 1 {
-		t.Errorf("%+v: %v/s, stddev %v", all, all.perSecond(), all.stddev())
+		t.Errorf("results %+v: %v/s, stddev %v; want 1.5/s, stddev sqrt(26/3), slowest 8 and one error",
+			all, all.perSecond(), all.stddev())
 	}
 }
 
@@ -194,7 +195,7 @@ func TestSteadyPaceAfterAStall(t *testing.T) {
 		atOnce++
 	}
 	if atOnce != 11 {
-		t.Errorf("%d requests at once", atOnce)
+		t.Errorf("got %d concurrent requests, want 11", atOnce)
 	}
 	clk.Advance(time.Second + paceSlack)
 	if p.wait(context.Background()) {
@@ -226,13 +227,14 @@ func TestCheckDatascale(t *testing.T) {
 		"Defragmenting \"demo:2379\"\nDefragmented \"demo:2379\"\n" +
 		"PASS: Approximate system memory used : 12.34 MB.\n"
 	if rc != 0 || stdout != want || puts != 10000 || len(calls) != 3 {
-		t.Errorf("rc %d, %q, %d writes, %q", rc, stdout, puts, calls)
+		t.Errorf("exit code %d, stdout %q, %d writes, calls %q; want 0, %q, 10000 writes, 3 calls",
+			rc, stdout, puts, calls, want)
 	}
 	if !strings.HasPrefix(stderr, "10000 / 10000 [---") {
-		t.Errorf("progress %q", stderr)
+		t.Errorf("progress = %q, want a full bar at 10000 / 10000", stderr)
 	}
 	if m.urls[0] != "http://demo:2379/metrics" || len(m.urls) != 2 {
-		t.Errorf("asked %q", m.urls)
+		t.Errorf("requested URLs = %q, want two, starting with http://demo:2379/metrics", m.urls)
 	}
 }
 
@@ -261,7 +263,8 @@ func TestCheckDatascaleWithoutMetrics(t *testing.T) {
 	} {
 		rc, stdout, _, calls, _ := runCheck(t, Process{HTTP: &metrics{bodies: c.bodies}}, "datascale", "--prefix=missing")
 		if rc != exitError || !strings.HasSuffix(stdout, c.want) || len(calls) != c.calls {
-			t.Errorf("%s: rc %d, %q, %q", name, rc, stdout, calls)
+			t.Errorf("%s: exit code %d, stdout %q, calls %q; want %d, suffix %q, %d calls",
+				name, rc, stdout, calls, exitError, c.want, c.calls)
 		}
 	}
 }
@@ -278,7 +281,7 @@ func TestCheckDatascaleErrors(t *testing.T) {
 			stdout,
 			"FAIL: too many errors\nFAIL: ERROR(etcdserver: mvcc: database space exceeded) -> 10000\n",
 		) {
-		t.Errorf("rc %d, %q", rc, stdout)
+		t.Errorf("exit code %d, stdout %q; want %d and a report of 10000 quota errors", rc, stdout, exitError)
 	}
 }
 
@@ -299,12 +302,12 @@ func TestProgressBarLine(t *testing.T) {
 		clk.Advance(c.after)
 		b.current = func() int { return c.done }
 		if got := b.line(); got != c.want {
-			t.Errorf("%q, want %q", got, c.want)
+			t.Errorf("line() = %q, want %q", got, c.want)
 		}
 	}
 	b.width = func() int { return 10 }
 	if got := b.line(); got != "60 / 60 [] 100.00% 2 p/s" {
-		t.Errorf("narrow: %q", got)
+		t.Errorf("line() on a narrow terminal = %q, want a line with an empty bar", got)
 	}
 }
 

@@ -110,13 +110,15 @@ func TestFormatMatrix(t *testing.T) {
 			rejected := rc == exitUnsupported && strings.Contains(stderr, "support")
 			shown := row.formats == "fixed" || row.formats == "any" || strings.Contains(row.formats, format[:1])
 			if rejected == shown || shown && rc != usual {
-				t.Errorf("%s -w %s: rc %d (simple: %d), %s", row.line, format, rc, usual, stderr)
+				t.Errorf("%s -w %s: exit code %d (%d with -w simple), stderr %q; want supported = %v",
+					row.line, format, rc, usual, stderr, shown)
 			}
 		}
 		rc, stderr := run(row.line, "xml")
 		if rejected := rc == exitUnsupported &&
 			stderr == "Error: unsupported output format\n"; rejected == (row.formats == "any") {
-			t.Errorf("%s -w xml: rc %d, %s", row.line, rc, stderr)
+			t.Errorf("%s -w xml: exit code %d, stderr %q; want rejected = %v",
+				row.line, rc, stderr, row.formats != "any")
 		}
 	}
 }
@@ -137,7 +139,7 @@ func TestFormatMatrixIsComplete(t *testing.T) {
 	var walk func(cmd *cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		if cmd.Runnable() && !cmd.Hidden && !known[cmd.CommandPath()] {
-			t.Errorf("%s is in no row", cmd.CommandPath())
+			t.Errorf("command %s is missing from the table of output formats", cmd.CommandPath())
 		}
 		for _, sub := range cmd.Commands() {
 			walk(sub)

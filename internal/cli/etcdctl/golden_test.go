@@ -83,7 +83,7 @@ func runScenario(t *testing.T, text string) string {
 		case "$":
 			words, err := splitWords(strings.ReplaceAll(rest, "$DIR", dir))
 			if err != nil {
-				t.Fatalf("%s: %v", line, err)
+				t.Fatalf("splitting %q into words: %v", line, err)
 			}
 			step.args, pending = words, true
 		}

@@ -31,7 +31,8 @@ func TestMirrorCopiesPages(t *testing.T) {
 	m.destPrefix = "missing/" // the fake server only counts these writes
 	revision, err := m.copy(context.Background())
 	if err != nil || revision != 12 || fake.loadPuts.Load() != 2500 || m.written.Load() != 2500 {
-		t.Errorf("revision %d, %v: %d puts, %d counted", revision, err, fake.loadPuts.Load(), m.written.Load())
+		t.Errorf("copy() = %d, %v with %d puts, %d counted; want 12, nil with 2500 of each",
+			revision, err, fake.loadPuts.Load(), m.written.Load())
 	}
 	want := []string{
 		`Range {"key":"bWFueS8=","range_end":"bWFueTA=","limit":1000}`,
@@ -39,7 +40,7 @@ func TestMirrorCopiesPages(t *testing.T) {
 		`Range {"key":"bWFueS8xOTk5AA==","range_end":"bWFueTA=","limit":1000,"revision":12}`,
 	}
 	if got := fake.takeCalls(); !slices.Equal(got, want) {
-		t.Errorf("calls %s", strings.Join(got, "\n"))
+		t.Errorf("calls:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
 
@@ -57,7 +58,7 @@ func TestMirrorRepeatsRevisions(t *testing.T) {
 	} {
 		m, fake := fakeMirror(t, mirrorFlags{maxTxnOps: limit})
 		if err := m.repeat(context.Background(), events); err != nil || m.written.Load() != int64(len(events)) {
-			t.Fatalf("%v, %d written", err, m.written.Load())
+			t.Fatalf("repeat() = %v with %d events written, want nil and %d", err, m.written.Load(), len(events))
 		}
 		var got []int
 		for _, call := range fake.takeCalls() {
@@ -82,7 +83,7 @@ func TestMirrorReport(t *testing.T) {
 		written.Add(159)
 		clk.Advance(mirrorReportEvery)
 		if got, want := <-lines, fmt.Sprintf("%d\n", 159*(i+1)); got != want {
-			t.Errorf("%q, want %q", got, want)
+			t.Errorf("progress line = %q, want %q", got, want)
 		}
 	}
 	cancel()

@@ -22,7 +22,7 @@ func save(t *testing.T, name, content string) error {
 func wantFile(t *testing.T, name, content string) {
 	t.Helper()
 	if b, err := os.ReadFile(name); err != nil || string(b) != content {
-		t.Errorf("%s: %q %v, want %q", filepath.Base(name), b, err, content)
+		t.Errorf("ReadFile(%q) = %q, %v; want %q", filepath.Base(name), b, err, content)
 	}
 }
 

@@ -41,7 +41,7 @@ func TestPutBackProgress(t *testing.T) {
 			past:  &slowPast{now, keys},
 		}
 		if err := p.compare(); err != nil || stderr.String() != want {
-			t.Errorf("%d keys: %q, %v", keys, &stderr, err)
+			t.Errorf("%d keys: compare() printed %q and returned %v, want %q and nil", keys, &stderr, err, want)
 		}
 	}
 }

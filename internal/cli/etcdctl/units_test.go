@@ -45,7 +45,7 @@ func FuzzSplitWords(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line string) {
 		words, err := splitWords(line)
 		if err == nil && len(words) > len(line) {
-			t.Fatalf("%d words from %d bytes", len(words), len(line))
+			t.Fatalf("splitWords returned %d words for %d bytes, want at most one per byte", len(words), len(line))
 		}
 	})
 }
@@ -55,7 +55,7 @@ func FuzzParseCompare(f *testing.F) {
 	f.Add("val(`k`) != \"v\" rest")
 	f.Fuzz(func(t *testing.T, line string) {
 		if _, err := parseCompare(line); err != nil && asFailure(err).code != exitInput {
-			t.Fatalf("%q: %v", line, err)
+			t.Fatalf("parseCompare(%q) = %v, want nil or an input error", line, err)
 		}
 	})
 }
@@ -90,7 +90,7 @@ func TestCopyCheckedRejectsDamage(t *testing.T) {
 		"disk full":      {fullDisk{}, bytes.NewReader(good), "could not write snapshot: no space"},
 	} {
 		if _, err := copyChecked(c.dst, c.src); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v, want %q", name, err, c.want)
+			t.Errorf("%s: copyChecked() = %v, want an error containing %q", name, err, c.want)
 		}
 	}
 }
@@ -115,13 +115,13 @@ func TestSnapshotSaveFailureLeavesNothing(t *testing.T) {
 		path,
 	)
 	if rc != exitInterrupted || !strings.HasSuffix(stderr, "context deadline exceeded\n") {
-		t.Errorf("rc %d, %s", rc, stderr)
+		t.Errorf("exit code %d, stderr %q; want %d and a deadline error", rc, stderr, exitInterrupted)
 	}
 	if got, _ := os.ReadFile(path); string(got) != "old" {
-		t.Errorf("old snapshot is now %q", got)
+		t.Errorf("the existing snapshot contains %q, want \"old\"", got)
 	}
 	if _, err := os.Stat(path + ".part"); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("partial file: %v", err)
+		t.Errorf("Stat of the partial file = %v, want ErrNotExist", err)
 	}
 }
 
@@ -178,7 +178,7 @@ func TestTLSSettings(t *testing.T) {
 		"skip":      {insecureTransport: true, insecureSkip: true},
 	} {
 		if cfg, err := g.tlsSettings().config(); err != nil || cfg == nil || cfg.InsecureSkipVerify != g.insecureSkip {
-			t.Errorf("%s: %v %v", name, cfg, err)
+			t.Errorf("%s: config() = %v, %v; want InsecureSkipVerify = %v", name, cfg, err, g.insecureSkip)
 		}
 	}
 	g := &globals{discoverySRV: "example.com", insecureDiscovery: false}
@@ -215,7 +215,7 @@ func TestGRPCLogGoesWhereAsked(t *testing.T) {
 			LogGRPC: func(w io.Writer) { calls = append(calls, w) },
 		})
 		if len(calls) != c.want {
-			t.Errorf("%v: set %d times", c.args, len(calls))
+			t.Errorf("%v: got %d calls, want %d", c.args, len(calls), c.want)
 		}
 		if len(calls) == 1 && (calls[0] == io.Discard) == slices.Contains(c.args, "--debug") {
 			t.Errorf("%v: log goes to the wrong place", c.args)
@@ -233,7 +233,8 @@ func TestPasswordFromTerminal(t *testing.T) {
 		ReadPassword: func() (string, error) { asked = true; return "", errors.New("terminal gone") },
 	})
 	if !asked || out.String() != "Password: \n" || errOut.String() != "Error: failed to ask password: terminal gone\n" {
-		t.Errorf("asked %v, %q, %q", asked, out.String(), errOut.String())
+		t.Errorf("asked = %v, stdout %q, stderr %q; want a password prompt and the terminal's error",
+			asked, out.String(), errOut.String())
 	}
 }
 
@@ -251,7 +252,8 @@ func TestObserveUntilInterrupt(t *testing.T) {
 	const leader = "alpha\nfour\n"
 	shown := out.buf.String()
 	if rc != 0 || !strings.HasPrefix(shown, leader) || strings.ReplaceAll(shown, leader, "") != "" || errOut.Len() != 0 {
-		t.Errorf("rc %d, %q, %q", rc, out.buf.String(), errOut.String())
+		t.Errorf("exit code %d, stdout %q, stderr %q; want 0 and only repetitions of %q",
+			rc, out.buf.String(), errOut.String(), leader)
 	}
 }
 

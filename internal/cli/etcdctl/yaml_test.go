@@ -36,7 +36,7 @@ func TestYAML(t *testing.T) {
 		var out strings.Builder
 		err := (&yamlPrinter{&out}).print(getResult{resp: &resp, managedFields: managedFields})
 		if err != nil || strings.Contains(out.String(), "managedFields") != managedFields {
-			t.Errorf("%v: %s", err, &out)
+			t.Errorf("print() = %v with output:\n%s\nwant managedFields shown = %v", err, &out, managedFields)
 		}
 		if !managedFields {
 			golden.File(t, "testdata/get.yaml", out.String())

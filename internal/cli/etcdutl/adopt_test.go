@@ -61,15 +61,15 @@ func TestAdopt(t *testing.T) {
 			t.Fatalf("rc %d, %s%s, want %s", rc, stdout, stderr, want)
 		}
 		if rc, _, stderr := onDisk(vfs.OS{}, "verify", to); rc != 0 {
-			t.Errorf("verify: %s", stderr)
+			t.Errorf("verify failed: %s", stderr)
 		}
 		if _, got, stderr := onDisk(vfs.OS{}, "hashkv", to); got != hash || hash == "" {
-			t.Errorf("hashkv %s%s, of etcd's directory %s", got, stderr, hash)
+			t.Errorf("hashkv printed %q, stderr %q; want %q as for etcd's directory", got, stderr, hash)
 		}
 	}
 	for _, args := range [][]string{{"adopt", dir, "--undo"}, {"adopt", dir}} {
 		if rc, _, stderr := onDisk(vfs.OS{}, args...); rc != 0 || stderr != "" {
-			t.Errorf("%q: rc %d, %s", args, rc, stderr)
+			t.Errorf("%q: exit code %d, stderr %q; want 0 and no message", args, rc, stderr)
 		}
 	}
 	if rc, stdout, stderr := onDisk(
@@ -78,7 +78,8 @@ func TestAdopt(t *testing.T) {
 		dir,
 	); rc != 1 || stdout != "" ||
 		!strings.Contains(stderr, "is a data directory of Keelson already") {
-		t.Errorf("twice: rc %d, %s%s", rc, stdout, stderr)
+		t.Errorf("second adopt: exit code %d, stdout %q, stderr %q; want 1 and an already-adopted error",
+			rc, stdout, stderr)
 	}
 }
 
@@ -91,7 +92,8 @@ func TestAdoptBusyDatabase(t *testing.T) {
 		LockDB: func(_ string, d time.Duration) (io.Closer, error) { waited = d; return nil, etcddb.ErrBusy }},
 		[]string{"adopt", dir, "--timeout", "3s"})
 	if rc != 1 || waited != 3*time.Second || !strings.Contains(errOut.String(), "a running etcd has it open") {
-		t.Errorf("rc %d after %v: %s", rc, waited, &errOut)
+		t.Errorf("adopt: exit code %d after %v, stderr %q; want 1 after 3s because etcd is running",
+			rc, waited, &errOut)
 	}
 }
 
@@ -106,7 +108,7 @@ func TestEtcdsDirectory(t *testing.T) {
 	} {
 		rc, stdout, stderr := onDisk(vfs.OS{}, strings.Fields(line)...)
 		if rejected := want != ""; (rc != 0) != rejected || (stdout == "") != rejected || !strings.Contains(stderr, want) {
-			t.Errorf("%s: rc %d, %s%s", line, rc, stdout, stderr)
+			t.Errorf("%s: exit code %d, stdout %q, stderr %q; want error %q", line, rc, stdout, stderr, want)
 		}
 	}
 }

@@ -89,7 +89,7 @@ func TestBackupCommands(t *testing.T) {
 		t.Helper()
 		rc, stdout, stderr := onDisk(vfs.OS{}, args...)
 		if rc != 0 || !strings.Contains(stdout, want) {
-			t.Fatalf("%v: %d\n%s\n%s\nwant %q", args, rc, stdout, stderr, want)
+			t.Fatalf("%v: exit code %d, output:\n%s\n%s\nwant 0 and %q", args, rc, stdout, stderr, want)
 		}
 		return stdout
 	}
@@ -137,7 +137,7 @@ func TestBackupCommands(t *testing.T) {
 	ok(fmt.Sprint(", ", revisionBump+36, ", ", revisionBump+36), "hashkv", dir+"/raised", "--encryption-key", "file:"+key)
 	ok("", "verify", dir+"/raised", "--encryption-key", "file:"+key)
 	if names, err := (vfs.OS{}).List(dir + "/raised/member"); err != nil || strings.Contains(fmt.Sprint(names), "backup") {
-		t.Errorf("left are %v, %v", names, err)
+		t.Errorf("member directory contains %v, %v; want no backup files", names, err)
 	}
 }
 
@@ -174,10 +174,10 @@ func TestBackupErrors(t *testing.T) {
 	} {
 		rc, _, stderr := onDisk(vfs.OS{}, append([]string{"backup"}, c.args...)...)
 		if rc == 0 || !strings.Contains(stderr, c.want) {
-			t.Errorf("%v: %d %s\nwant %s", c.args, rc, stderr, c.want)
+			t.Errorf("%v: exit code %d, stderr %q; want a failure with %q", c.args, rc, stderr, c.want)
 		}
 	}
 	if names, err := (vfs.OS{}).List(dir); err != nil || len(names) > 0 {
-		t.Errorf("left are %v, %v", names, err)
+		t.Errorf("List(%q) = %v, %v; want an empty directory", dir, names, err)
 	}
 }

@@ -16,7 +16,7 @@ func TestCerts(t *testing.T) {
 	run := func(want int, args ...string) {
 		t.Helper()
 		if rc, _, stderr := onDisk(vfs.OS{}, append([]string{"certs", "--dir", dir}, args...)...); rc != want {
-			t.Fatalf("%q: rc %d, %s", args, rc, stderr)
+			t.Fatalf("certs %q: exit code %d, stderr %q; want %d", args, rc, stderr, want)
 		}
 	}
 	run(0, "m1=10.0.0.1,m1.example.com", "root")
@@ -43,7 +43,8 @@ func TestCerts(t *testing.T) {
 		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: pool, DNSName: c.host, KeyUsages: []x509.ExtKeyUsage{c.usage},
 			CurrentTime: pair.Leaf.NotBefore.Add(time.Hour)})
 		if (err == nil) != c.ok || pair.Leaf.Subject.CommonName != c.name {
-			t.Errorf("%+v: %v, %v", c, pair.Leaf.Subject, err)
+			t.Errorf("%+v: subject %v, verification error %v; want name %q and valid = %v",
+				c, pair.Leaf.Subject, err, c.name, c.ok)
 		}
 	}
 

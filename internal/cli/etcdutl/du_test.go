@@ -27,7 +27,7 @@ func TestDu(t *testing.T) {
 		{dir, "LIVE  HISTORY  VERSIONS  KEY\n29 B        -         1  key10\n29 B        -         1  key11\n\nrevision 21, history since the first revision\n"},
 	} {
 		if rc, stdout, stderr := onDisk(vfs.OS{}, "du", c.name, "key1", "--keys", "-n", "2"); rc != 0 || stdout != c.want {
-			t.Errorf("%d\n%s%s, want\n%s", rc, stdout, stderr, c.want)
+			t.Errorf("du: exit code %d, output:\n%s%s\nwant 0 and:\n%s", rc, stdout, stderr, c.want)
 		}
 	}
 	if rc, stdout, stderr := onDisk(vfs.OS{}, "du", file, "--sort", "x"); rc != exitArguments || stdout != "" {
@@ -71,6 +71,6 @@ func TestDuLikeServer(t *testing.T) {
 		return v.Records(func(r revlog.Record) bool { return yield(r) == nil })
 	}}.usage(ask, &got))
 	if len(got.Groups) != 5 || !proto.Equal(&got, &want) {
-		t.Errorf("%v, want %v", &got, &want)
+		t.Errorf("usage = %v, want %v with 5 groups", &got, &want)
 	}
 }

@@ -20,7 +20,7 @@ func keyFile(t *testing.T, disk vfs.FS, name string) (id string) {
 	t.Helper()
 	rc, line, stderr := command(disk, "encryption keygen")
 	if rc != 0 || !regexp.MustCompile(`^\d{4}-\d\d-\d\d-[0-9a-f]{4}:[0-9A-Za-z+/]{43}=\n$`).MatchString(line) {
-		t.Fatalf("rc %d, %s%s", rc, line, stderr)
+		t.Fatalf("keygen: exit code %d, stdout %q, stderr %q; want 0 and one ID:key line", rc, line, stderr)
 	}
 	must(t, vfs.WriteFile(disk, name, []byte(line)))
 	id, _, _ = strings.Cut(line, ":")
@@ -43,7 +43,7 @@ func encryptedMembers(t *testing.T) (disk *memfs.Mem, keyID string) {
 	must(t, vfs.WriteFile(disk, "s.db", append(b, sum[:]...)))
 	for _, line := range []string{"snapshot restore s.db --data-dir r", "adopt e --to a"} {
 		if rc, _, stderr := command(disk, line+" --encryption-key file:keys"); rc != 0 {
-			t.Fatalf("%s: %s", line, stderr)
+			t.Fatalf("%q failed: %s", line, stderr)
 		}
 	}
 	return disk, keyID
@@ -55,7 +55,7 @@ func noPlaintext(t *testing.T, disk vfs.FS, dir string) {
 	for name, content := range adopttest.Files(t, disk, dir) {
 		for _, marker := range []string{"key1", "data", "http://"} {
 			if strings.Contains(content, marker) {
-				t.Errorf("%s/%s has %q", dir, name, marker)
+				t.Errorf("%s/%s contains the plaintext %q", dir, name, marker)
 			}
 		}
 	}
@@ -119,7 +119,7 @@ func TestKeyVariable(t *testing.T) {
 		env := func(name string) string { return map[string]string{"KEELSON_ENCRYPTION_KEY": "file:keys"}[name] }
 		args := strings.Fields("hashkv r " + flag)
 		if rc := Run(Outside{FS: disk, Stdout: &out, Stderr: &out, Getenv: env}, args); rc != want {
-			t.Errorf("%q: rc %d, %s", flag, rc, out.String())
+			t.Errorf("%q: exit code %d, output %q; want %d", flag, rc, out.String(), want)
 		}
 	}
 }
@@ -137,7 +137,8 @@ func TestVerifyWithoutKey(t *testing.T) {
 	rc, stdout, stderr := command(disk, "verify r")
 	if rc != 0 || !strings.Contains(stdout, `pass the key "`+id+`" (file)`) ||
 		!strings.Contains(stdout, "revlog: segments 1, records 150\n") {
-		t.Errorf("rc %d, %s%s", rc, stdout, stderr)
+		t.Errorf("verify: exit code %d, output:\n%s%s\nwant 0, a request for the key and 150 records",
+			rc, stdout, stderr)
 	}
 	damaged := 0
 	for name, content := range adopttest.Files(t, disk, "r") {
@@ -148,12 +149,12 @@ func TestVerifyWithoutKey(t *testing.T) {
 		name, damaged = "r/"+name, damaged+1
 		flipBit(t, disk, name, 150)
 		if rc, _, stderr := command(disk, "verify r"); rc != 1 || !strings.Contains(stderr, name) {
-			t.Errorf("%s: rc %d, %s", name, rc, stderr)
+			t.Errorf("verify with damaged %s: exit code %d, stderr %q; want 1 and the file's name", name, rc, stderr)
 		}
 		flipBit(t, disk, name, 150)
 	}
 	if damaged != 3 {
-		t.Errorf("%d files were damaged", damaged)
+		t.Errorf("the test damaged %d files, want 3", damaged)
 	}
 }
 
@@ -177,7 +178,7 @@ func TestEncryptionStatus(t *testing.T) {
 		"encryption status d",
 	); rc != 0 ||
 		!strings.HasPrefix(stdout, "state:          off\nkey:            -\n") {
-		t.Errorf("rc %d, %s%s", rc, stdout, stderr)
+		t.Errorf("encryption status: exit code %d, output:\n%s%s\nwant 0, state off and no key", rc, stdout, stderr)
 	}
 }
 
@@ -192,14 +193,14 @@ func TestUndoEncryptedAdoption(t *testing.T) {
 		"adopt e --encryption-key file:keys",
 	); rc != 1 || !strings.Contains(stderr, "made a new data key") ||
 		!strings.Contains(stderr, "free some space") {
-		t.Errorf("rc %d, %s", rc, stderr)
+		t.Errorf("adopt on a full disk: exit code %d, stderr %q; want 1 and advice to free space", rc, stderr)
 	}
 	if _, err := disk.Stat("e/member/keyring"); err == nil {
 		t.Error("the keyring is left")
 	}
 	for _, line := range []string{"adopt e --encryption-key file:keys", "adopt e --undo", "adopt e", "hashkv e"} {
 		if rc, _, stderr := command(disk, line); rc != 0 {
-			t.Fatalf("%s: %s", line, stderr)
+			t.Fatalf("%q failed: %s", line, stderr)
 		}
 	}
 }
@@ -210,10 +211,10 @@ func TestNoKeyForNewMember(t *testing.T) {
 	for _, line := range []string{"snapshot restore s.db --data-dir x", "adopt e --to x", "adopt e"} {
 		rc, _, stderr := command(disk, line+" --encryption-key file:none")
 		if rc != 1 || !strings.Contains(stderr, "--encryption-key: file:none: ") {
-			t.Errorf("%s: rc %d, %s", line, rc, stderr)
+			t.Errorf("%s: exit code %d, stderr %q; want 1 and an error about the key file", line, rc, stderr)
 		}
 		if names, err := disk.List("x/member"); err == nil {
-			t.Errorf("%s left %q", line, names)
+			t.Errorf("%s left the files %q behind, want no member directory", line, names)
 		}
 	}
 	if rc, _, stderr := command(disk, "adopt e"); rc != 0 {

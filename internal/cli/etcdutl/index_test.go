@@ -32,7 +32,7 @@ func withIndex(t *testing.T) vfs.FS {
 	s.Publish()
 	im, ok := s.Image()
 	if !ok {
-		t.Fatal("no image")
+		t.Fatal("Image() returned false, want an image")
 	}
 	if _, err := im.Write(disk, "d/member/snap/"+mvcc.IndexFileName, func(int) error { return nil }); err != nil {
 		t.Fatal(err)
@@ -49,12 +49,12 @@ func TestIndexFile(t *testing.T) {
 		"verify d",
 	); rc != 0 ||
 		!strings.Contains(stdout, "\nindex: keys 2, records 3, up to revision 4\nall files are intact\n") {
-		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
+		t.Errorf("verify: exit code %d, output:\n%s\n%s\nwant 0 and an intact index of 2 keys", rc, stderr, stdout)
 	}
 	want := "put rev=2/0 key=\"k\" create=2 version=1 lease=5 older=0\n" +
 		"put rev=4/0 key=\"l\" create=3 version=2 lease=5 older=1\n"
 	if rc, stdout, stderr := command(disk, "dump index d"); rc != 0 || stdout != want {
-		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
+		t.Errorf("dump index: exit code %d, output:\n%s\n%s\nwant 0 and:\n%s", rc, stderr, stdout, want)
 	}
 	flipBit(t, disk, "d/member/snap/"+mvcc.IndexFileName, 45)
 	if rc, stdout, stderr := command(
@@ -62,16 +62,16 @@ func TestIndexFile(t *testing.T) {
 		"verify d",
 	); rc != 0 ||
 		!strings.Contains(stdout, "\nindex: damaged, will be rebuilt at the next startup: ") {
-		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
+		t.Errorf("verify: exit code %d, output:\n%s\n%s\nwant 0 and a report of the damaged index", rc, stderr, stdout)
 	}
 	if rc, _, stderr := command(
 		disk,
 		"dump index d",
 	); rc != 1 ||
 		!strings.Contains(stderr, "keys.index: block 0 at 40: checksum does not match") {
-		t.Errorf("rc %d, %s", rc, stderr)
+		t.Errorf("dump index: exit code %d, stderr %q; want 1 and a checksum error", rc, stderr)
 	}
 	if rc, _, stderr := command(newMember(t, true), "dump index d"); rc != 1 || !strings.Contains(stderr, "keys.index") {
-		t.Errorf("rc %d, %s", rc, stderr)
+		t.Errorf("dump index: exit code %d, stderr %q; want 1 and an error naming keys.index", rc, stderr)
 	}
 }

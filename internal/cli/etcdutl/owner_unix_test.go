@@ -50,7 +50,7 @@ func TestOwner(t *testing.T) {
 		}
 		give(home)
 		if rc, _, stderr := onDisk(vfs.OS{}, strings.Fields(strings.ReplaceAll(c.line, "HOME", home))...); rc != 0 {
-			t.Errorf("%s: rc %d, %s", c.line, rc, stderr)
+			t.Errorf("%s: exit code %d, stderr %q; want 0", c.line, rc, stderr)
 		}
 		files := 0
 		must(t, filepath.WalkDir(home, func(name string, _ fs.DirEntry, err error) error {
@@ -59,12 +59,12 @@ func TestOwner(t *testing.T) {
 			must(t, err)
 			files++
 			if sys := st.Sys().(*syscall.Stat_t); int(sys.Uid) != uid || int(sys.Gid) != gid {
-				t.Errorf("%s: %s belongs to %d:%d", c.line, name, sys.Uid, sys.Gid)
+				t.Errorf("%s: %s belongs to %d:%d, want %d:%d", c.line, name, sys.Uid, sys.Gid, uid, gid)
 			}
 			return nil
 		}))
 		if files < 5 {
-			t.Errorf("%s made %d files", c.line, files)
+			t.Errorf("%s created %d files, want at least 5", c.line, files)
 		}
 	}
 }

@@ -76,7 +76,7 @@ func TestRecoverEtcd(t *testing.T) {
 		t.Helper()
 		rc, stdout, stderr := recoverWith("yes\n", args...)
 		if rc != 0 || !strings.Contains(stdout, want) {
-			t.Fatalf("%q: %d, %s%s\nwant %s", args, rc, stdout, stderr, want)
+			t.Fatalf("recover %q: exit code %d, output:\n%s%s\nwant 0 and %q", args, rc, stdout, stderr, want)
 		}
 		return stdout
 	}
@@ -86,19 +86,19 @@ func TestRecoverEtcd(t *testing.T) {
 		dir,
 	)
 	if !strings.Contains(text, "etcdutl recover report "+dir+" > a.json") {
-		t.Error(text)
+		t.Errorf("the output does not suggest the report command:\n%s", text)
 	}
 	ok(`"missing":1`, dir, "-w", "json")
 	work := filepath.ToSlash(t.TempDir())
 	report := ok(`"revision": 11,`, "report", dir)
 	if strings.Contains(report, "key1") {
-		t.Errorf("a report has keys: %s", report)
+		t.Errorf("the report reveals key names: %s", report)
 	}
 	must(t, vfs.WriteFile(vfs.OS{}, work+"/a.json", []byte(report)))
 	plan := work + "/plan"
 	ok("up to revision 11 is kept", "plan", work+"/a.json", "-o", plan)
 	if _, again, _ := onDisk(vfs.OS{}, "hashkv", dir); again != hash {
-		t.Errorf("hashkv %s, before it was %s", again, hash)
+		t.Errorf("hashkv printed %q, want the earlier %q", again, hash)
 	}
 	if rc, _, stderr := recoverWith(
 		"no\n",
@@ -107,7 +107,7 @@ func TestRecoverEtcd(t *testing.T) {
 		dir,
 	); rc != 1 ||
 		!strings.Contains(stderr, "nothing was changed") {
-		t.Error(rc, stderr)
+		t.Errorf("recover apply: exit code %d, stderr %q; want 1 and \"nothing was changed\"", rc, stderr)
 	}
 	for range 2 { // the second time nothing is left to do
 		out := ok("a is the only member of the new cluster", "apply", plan, dir)
@@ -116,21 +116,21 @@ func TestRecoverEtcd(t *testing.T) {
 				out,
 				"etcd --name c --initial-cluster-state existing --initial-cluster a=http://a:1,b=http://b:1,c=http://c:1 ...\n",
 			) {
-			t.Error(out)
+			t.Errorf("the output lacks the commands that add b and start c:\n%s", out)
 		}
 	}
 	if _, got, stderr := onDisk(vfs.OS{}, "hashkv", dir); !strings.Contains(got, ", 1000000011, 1000000011\n") {
-		t.Errorf("hashkv %s%s", got, stderr)
+		t.Errorf("hashkv printed %q, stderr %q; want revision 1000000011", got, stderr)
 	}
 	names, err := vfs.OS{}.List(dir)
 	must(t, err)
 	if len(names) != 3 || names[0] != "RECOVERED" || names[1] != "member" ||
 		!strings.HasPrefix(names[2], "member.before-") {
-		t.Errorf("%q", names)
+		t.Errorf("data directory contains %q, want RECOVERED, member and member.before-*", names)
 	}
 	// The new cluster has a quorum, and the plan refers to the old cluster.
 	if rc, _, stderr := recoverWith("", dir); rc != 3 || !strings.Contains(stderr, "You do not need this. Start a.") {
-		t.Error(rc, stderr)
+		t.Errorf("recover: exit code %d, stderr %q; want 3 and advice to start a", rc, stderr)
 	}
 }
 
@@ -159,13 +159,14 @@ func TestRecoverFromBackup(t *testing.T) {
 		&p,
 	); rc != 0 || err != nil || p.KeptRevision != 51 ||
 		p.NewRevision != 51+revisionBump {
-		t.Fatal(rc, out, stderr)
+		t.Fatalf("recover plan: exit code %d, output:\n%s%s\nwant 0 and a plan that keeps revision 51",
+			rc, out, stderr)
 	}
 	if rc, out, stderr := recoverWith("", "apply", work+"/plan", dir, "--yes", "--identity", identity); rc != 0 {
-		t.Fatal(rc, out, stderr)
+		t.Fatalf("recover apply: exit code %d, want 0; output:\n%s%s", rc, out, stderr)
 	}
 	if _, got, stderr := onDisk(vfs.OS{}, "hashkv", dir); !strings.Contains(got, ", 1000000051, ") {
-		t.Errorf("hashkv %s%s", got, stderr)
+		t.Errorf("hashkv printed %q, stderr %q; want revision 1000000051", got, stderr)
 	}
 	newer := strings.Replace(report, fmt.Sprintf(`"revision": %d`, p.Survivor.Revision), `"revision": 60`, 1)
 	must(t, vfs.WriteFile(vfs.OS{}, work+"/c.json", []byte(newer)))
@@ -181,7 +182,7 @@ func TestRecoverFromBackup(t *testing.T) {
 		out,
 		"The backup does not have them: it ends at revision 51.",
 	) {
-		t.Error(out)
+		t.Errorf("the output does not say that the backup ends at revision 51:\n%s", out)
 	}
 	foreign := strings.Replace(report, `"cluster": "def"`, `"cluster": "fed"`, 1)
 	must(t, vfs.WriteFile(vfs.OS{}, work+"/b.json", []byte(foreign)))
@@ -195,7 +196,7 @@ func TestRecoverFromBackup(t *testing.T) {
 		identity,
 	); rc != 1 ||
 		!strings.Contains(stderr, `backups of cluster "def"`) {
-		t.Error(rc, stderr)
+		t.Errorf("exit code %d, stderr %q; want 1 and an error about the backups of another cluster", rc, stderr)
 	}
 }
 
@@ -209,7 +210,7 @@ func TestRecoverRejects(t *testing.T) {
 	} {
 		must(t, vfs.WriteFile(vfs.OS{}, work+"/r", []byte(strings.Replace(report, c.from, c.to, 1))))
 		if rc, out, stderr := recoverWith("", "plan", work+"/r", "-o", work+"/plan"); rc != 0 {
-			t.Fatal(name, out, stderr)
+			t.Fatalf("%s: recover plan failed:\n%s%s", name, out, stderr)
 		}
 		if rc, _, stderr := recoverWith(
 			"",
@@ -219,11 +220,11 @@ func TestRecoverRejects(t *testing.T) {
 			"--yes",
 		); rc != 1 ||
 			!strings.Contains(stderr, c.want) {
-			t.Errorf("%s: %d, %s", name, rc, stderr)
+			t.Errorf("%s: exit code %d, stderr %q; want 1 and %q", name, rc, stderr, c.want)
 		}
 	}
 	if names, err := (vfs.OS{}).List(dir); err != nil || len(names) != 1 {
-		t.Errorf("%v, %q", err, names)
+		t.Errorf("List(%q) = %q, %v; want one entry", dir, names, err)
 	}
 }
 
@@ -264,7 +265,7 @@ func TestRecoverOthersRun(t *testing.T) {
 		dir,
 	); rc != 0 ||
 		!strings.Contains(out, "b http://b:1 no answer") {
-		t.Error(rc, out, stderr)
+		t.Errorf("recover: exit code %d, output:\n%s%s\nwant 0 and b reported as unreachable", rc, out, stderr)
 	}
 	cluster = "def"
 	if rc, out, stderr := recoverAmong(
@@ -273,11 +274,11 @@ func TestRecoverOthersRun(t *testing.T) {
 		dir,
 	); rc != 3 ||
 		!strings.Contains(stderr, "You do not need this. Start b and a.") {
-		t.Error(rc, out, stderr)
+		t.Errorf("recover: exit code %d, output:\n%s%s\nwant 3 and advice to start b and a", rc, out, stderr)
 	}
 	for name, to := range map[string]net.Addr{"r": plain.Listener.Addr(), "s": secure.Listener.Addr()} {
 		if rc, out, stderr := recoverAmong(dial(to), "", "apply", work+"/plan-"+name, dir, "--yes"); rc != 3 {
-			t.Error(name, rc, out, stderr)
+			t.Errorf("%s: recover apply: exit code %d, want 3; output:\n%s%s", name, rc, out, stderr)
 		}
 	}
 }
@@ -287,13 +288,13 @@ func TestRecoverOthersRun(t *testing.T) {
 func TestRecoverRestored(t *testing.T) {
 	dir, _ := restored(t, snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20}))
 	if _, out, stderr := recoverWith("", "report", dir); !strings.Contains(out, `"revision": 21`) {
-		t.Error(out, stderr)
+		t.Errorf("recover report printed:\n%s%s\nwant revision 21", out, stderr)
 	}
 	flipBit(t, vfs.OS{}, dir+"/member/snap/"+checkpoint.FileName(1), 40)
 	if rc, out, stderr := recoverWith("", "report", dir); rc != 0 || !strings.Contains(out, `"data": "damaged"`) {
-		t.Error(rc, out, stderr)
+		t.Errorf("recover report: exit code %d, output:\n%s%s\nwant 0 and damaged data", rc, out, stderr)
 	}
 	if rc, out, stderr := recoverWith("", dir); rc != 0 || !strings.Contains(out, "its data cannot be used") {
-		t.Error(rc, out, stderr)
+		t.Errorf("recover: exit code %d, output:\n%s%s\nwant 0 and \"its data cannot be used\"", rc, out, stderr)
 	}
 }

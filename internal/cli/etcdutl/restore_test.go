@@ -102,7 +102,8 @@ func TestArguments(t *testing.T) {
 			vfs.OS{},
 			strings.Fields(c.line)...); rc != c.rc || stdout != "" ||
 			stderr != "Error: "+c.want+"\n" {
-			t.Errorf("%s: rc %d, %q, %q", c.line, rc, stdout, stderr)
+			t.Errorf("%s: exit code %d, stdout %q, stderr %q; want %d and only the error %q",
+				c.line, rc, stdout, stderr, c.rc, c.want)
 		}
 	}
 }
@@ -113,7 +114,7 @@ func restored(t testing.TB, file string, args ...string) (dir, stderr string) {
 	dir = filepath.ToSlash(t.TempDir()) + "/r"
 	rc, stdout, stderr := onDisk(vfs.OS{}, append([]string{"snapshot", "restore", file, "--data-dir", dir}, args...)...)
 	if rc != 0 || stdout != "" {
-		t.Fatalf("rc %d, %s%s", rc, stdout, stderr)
+		t.Fatalf("snapshot restore: exit code %d, stdout %q, stderr %q; want 0 and empty stdout", rc, stdout, stderr)
 	}
 	return dir, stderr
 }
@@ -158,7 +159,8 @@ func TestRestore(t *testing.T) {
 	must(t, err)
 	if own != ids[0] || sum.LastIndex != 3 || sum.HardState.GetCommit() != 3 || sum.HardState.GetTerm() != 1 ||
 		len(sum.Valid()) != 2 {
-		t.Errorf("member %s of %s, %+v", own, cid, sum)
+		t.Errorf("got member %s of cluster %s with log %+v; want member %v, commit 3 and term 1",
+			own, cid, sum, ids[0])
 	}
 	ck, err := checkpoint.Read(vfs.OS{}, dir+"/member/snap/"+checkpoint.FileName(3))
 	must(t, err)
@@ -167,11 +169,12 @@ func TestRestore(t *testing.T) {
 	must(t, members.Restore(data))
 	if ck.AppliedTerm != 1 || ck.Revision != 21 || len(members.All()) != 3 || len(members.Removed()) != 0 ||
 		members.Version() != "3.7.0" {
-		t.Errorf("%+v, members %v, removed %v", ck, members.All(), members.Removed())
+		t.Errorf("checkpoint %+v, members %v, removed %v; want term 1, revision 21, 3 members, version 3.7.0",
+			ck, members.All(), members.Removed())
 	}
 	for _, id := range ids {
 		if m, ok := members.Get(id); !ok || m.Name == "" || len(m.ClientURLs) != 0 {
-			t.Errorf("member %s is %+v", id, m)
+			t.Errorf("member %s = %+v, want a name and no client URLs", id, m)
 		}
 	}
 	if rc, _, stderr := onDisk(vfs.OS{}, "verify", dir); rc != 0 {
@@ -224,11 +227,11 @@ func TestRestoreCutOff(t *testing.T) {
 		}
 		if _, err := (vfs.OS{}).Stat(dir + "/member"); err != nil {
 			if rc, _, stderr := onDisk(vfs.OS{}, "snapshot", "restore", file, "--data-dir", dir); rc != 0 {
-				t.Fatalf("%d: %s after %s", nth, stderr, first)
+				t.Fatalf("case %d: the second restore failed: %s\nfirst attempt: %s", nth, stderr, first)
 			}
 		}
 		if rc, _, stderr := onDisk(vfs.OS{}, "verify", dir); rc != 0 {
-			t.Fatalf("%d: %s after %s", nth, stderr, first)
+			t.Fatalf("case %d: verify failed: %s\nfirst attempt: %s", nth, stderr, first)
 		}
 	}
 }
@@ -245,7 +248,7 @@ func TestRestoreIsDurable(t *testing.T) {
 			rc, _, stderr = command(disk.Crash(memfs.CrashLose, 0), "verify /a/b/c"+flag)
 		}
 		if rc != 0 {
-			t.Errorf("%q: %s", flag, stderr)
+			t.Errorf("the command failed with flag %q: %s", flag, stderr)
 		}
 	}
 }
@@ -260,12 +263,12 @@ func TestRestoreAfterKill(t *testing.T) {
 	}
 	rc, _, stderr := onDisk(vfs.OS{}, "snapshot", "restore", file, "--data-dir", dir)
 	if want := fmt.Sprintf("Error: data-dir %q not empty or could not be read\n", dir); rc != 1 || stderr != want {
-		t.Errorf("rc %d, %s", rc, stderr)
+		t.Errorf("exit code %d, stderr %q; want 1 and %q", rc, stderr, want)
 	}
 	other := filepath.ToSlash(t.TempDir())
 	rc, _, stderr = onDisk(vfs.OS{}, "snapshot", "restore", file, "--data-dir", other+"/x", "--wal-dir", other)
 	if want := fmt.Sprintf("Error: wal-dir %q exists\n", other); rc != 1 || stderr != want {
-		t.Errorf("rc %d, %s", rc, stderr)
+		t.Errorf("exit code %d, stderr %q; want 1 and %q", rc, stderr, want)
 	}
 }
 
@@ -292,7 +295,7 @@ func TestBump(t *testing.T) {
 		dir,
 	); rc != 0 ||
 		!strings.Contains(stderr, "finished defragmenting directory") {
-		t.Errorf("rc %d, %s", rc, stderr)
+		t.Errorf("defrag: exit code %d, stderr %q; want 0 and a completion message", rc, stderr)
 	}
 	if _, got, _ := onDisk(vfs.OS{}, "hashkv", dir); got != want {
 		t.Errorf("hash after defrag %s, want %s", got, want)
@@ -307,14 +310,15 @@ func TestDefrag(t *testing.T) {
 	rc, stdout, stderr := onDisk(vfs.OS{}, "defrag", "--data-dir", dir)
 	if rc != 0 || stdout != "" || !strings.Contains(stderr, "defragmenting\t{") ||
 		!strings.Contains(stderr, "\"current-db-size-bytes-diff\": -") {
-		t.Errorf("rc %d, %s%s", rc, stdout, stderr)
+		t.Errorf("defrag: exit code %d, stdout %q, stderr %q; want 0 and a smaller size in the log",
+			rc, stdout, stderr)
 	}
 	if _, after, _ := onDisk(vfs.OS{}, "hashkv", dir); after != before {
-		t.Errorf("hash %s, was %s", after, before)
+		t.Errorf("hashkv after defrag = %q, want %q", after, before)
 	}
 	_, verified, _ := onDisk(vfs.OS{}, "verify", dir)
 	if !strings.Contains(verified, "records 1000,") || !strings.Contains(verified, "all files are intact") {
-		t.Errorf("verify: %s", verified)
+		t.Errorf("verify printed %q, want 1000 records and intact files", verified)
 	}
 	lock, err := vfs.OS{}.Lock(dir + "/member/LOCK")
 	must(t, err)
@@ -328,7 +332,7 @@ func TestDefrag(t *testing.T) {
 		"1ms",
 	); rc != 1 ||
 		!strings.Contains(stderr, "is in use by a running member: stop it first") {
-		t.Errorf("rc %d, %s", rc, stderr)
+		t.Errorf("exit code %d, stderr %q; want 1 and an error about a running member", rc, stderr)
 	}
 }
 
@@ -368,7 +372,8 @@ func TestMigrate(t *testing.T) {
 	} {
 		rc, stdout, stderr := onDisk(vfs.OS{}, "migrate", "--data-dir", c.dir, "--target-version", c.version, "--force")
 		if rc != c.rc || stdout != "" || !strings.Contains(stderr, c.want) {
-			t.Errorf("%s: rc %d, %s%s", c.version, rc, stdout, stderr)
+			t.Errorf("migrate to %s: exit code %d, stdout %q, stderr %q; want %d and %q",
+				c.version, rc, stdout, stderr, c.rc, c.want)
 		}
 	}
 }
@@ -384,7 +389,7 @@ func TestProgress(t *testing.T) {
 	bar.add(2 << 20)
 	bar.end()
 	if out.Len() != 0 {
-		t.Errorf("a short step drew %q", out.String())
+		t.Errorf("a short step printed %q, want no progress bar", out.String())
 	}
 	now.Advance(1)
 	bar.add(2 << 20)
@@ -392,7 +397,7 @@ func TestProgress(t *testing.T) {
 	bar.end()
 	if got := out.String(); !strings.HasPrefix(got, "\rchecking  [###############---------------]  50% of 10 MB\r    ") ||
 		!strings.HasSuffix(got, " \r") {
-		t.Errorf("%q", got)
+		t.Errorf("progress = %q, want a bar at 50%% that is erased afterward", got)
 	}
 	if os.Getenv("TERM") != "" && terminalWidth(&out) != nil {
 		t.Error("a buffer is called a terminal")
@@ -451,10 +456,12 @@ func TestChangedSnapshot(t *testing.T) {
 			if ok := rc == 0 &&
 				stdout != ""; ok != (c.want == "") || c.want != "" && (rc != 1 || stdout != "") ||
 				!strings.Contains(stderr, c.want) {
-				t.Errorf("%s, %q: rc %d, %s%s", what, command, rc, stdout, stderr)
+				t.Errorf("%s, %q: exit code %d, stdout %q, stderr %q; want error %q",
+					what, command, rc, stdout, stderr, c.want)
 			}
 			if plain := strings.Contains(stderr, "the file has no digest"); plain != (what == "a copy of the db file") {
-				t.Errorf("%s, %q: %s", what, command, stderr)
+				t.Errorf("%s, %q: stderr %q; want the missing digest reported only for a copy of the db file",
+					what, command, stderr)
 			}
 		}
 	}
@@ -469,7 +476,8 @@ func TestVerifyNoMember(t *testing.T) {
 	} {
 		rc, stdout, stderr := onDisk(vfs.OS{}, "verify", path)
 		if rc != 1 || stdout != "" || !strings.Contains(stderr, want) || strings.Contains(stderr, "damaged") {
-			t.Errorf("%s: rc %d, %s%s", path, rc, stdout, stderr)
+			t.Errorf("verify %s: exit code %d, stdout %q, stderr %q; want 1 and %q, without \"damaged\"",
+				path, rc, stdout, stderr, want)
 		}
 	}
 }

@@ -102,7 +102,7 @@ revlog: segments 1, records 2, payload 6 bytes, up to revision 3/0
 all files are intact
 `
 	if rc != 0 || stdout != want || stderr != "" {
-		t.Errorf("rc %d, stderr %q, stdout\n%s", rc, stderr, stdout)
+		t.Errorf("exit code %d, stderr %q, stdout:\n%s\nwant 0, empty stderr and:\n%s", rc, stderr, stdout, want)
 	}
 }
 
@@ -110,7 +110,7 @@ all files are intact
 func TestVerifyYoungMember(t *testing.T) {
 	rc, stdout, _ := command(newMember(t, false), "verify d")
 	if rc != 0 || !strings.Contains(stdout, "checkpoint: none\nall files are intact\n") {
-		t.Errorf("rc %d, stdout\n%s", rc, stdout)
+		t.Errorf("verify: exit code %d, stdout:\n%s\nwant 0, no checkpoint and intact files", rc, stdout)
 	}
 }
 
@@ -146,10 +146,10 @@ func TestReceivedState(t *testing.T) {
 	dir := revlog.ReceivedDirName(1, 0)
 	fs := memberIn(t, true, dir)
 	if rc, out, stderr := command(fs, "verify d"); rc != 0 || !strings.Contains(out, "records 2") {
-		t.Errorf("rc %d, %s%s", rc, out, stderr)
+		t.Errorf("verify: exit code %d, output:\n%s%s\nwant 0 and 2 records", rc, out, stderr)
 	}
 	if rc, out, stderr := command(fs, "dump revlog d"); rc != 0 || strings.Count(out, "\n") != 2 {
-		t.Errorf("rc %d, %s%s", rc, out, stderr)
+		t.Errorf("dump revlog: exit code %d, output:\n%s%s\nwant 0 and 2 lines", rc, out, stderr)
 	}
 }
 
@@ -194,7 +194,7 @@ func TestDump(t *testing.T) {
 		rc, stdout, stderr := command(fs, "dump "+part+" d")
 		for _, line := range want {
 			if rc != 0 || !strings.Contains(stdout, line) {
-				t.Errorf("%s: rc %d, %s: no %q in\n%s", part, rc, stderr, line, stdout)
+				t.Errorf("%s: exit code %d, stderr %q; want 0 and %q in:\n%s", part, rc, stderr, line, stdout)
 			}
 		}
 	}
@@ -203,16 +203,16 @@ func TestDump(t *testing.T) {
 		"dump revlog d",
 	); rc != 1 ||
 		stderr != "Error: d/member/snap holds no checkpoint\n" {
-		t.Errorf("rc %d, %s", rc, stderr)
+		t.Errorf("dump revlog: exit code %d, stderr %q; want 1 and an error about the missing checkpoint", rc, stderr)
 	}
 }
 
 func TestCommandLine(t *testing.T) {
 	if rc, stdout, _ := command(nil, "version"); rc != 0 || stdout != "etcdutl version: 3.7.5\nAPI version: 3.7\n" {
-		t.Errorf("rc %d, %q", rc, stdout)
+		t.Errorf("version: exit code %d, stdout %q; want 0, version 3.7.5 and API version 3.7", rc, stdout)
 	}
 	if rc, stdout, _ := command(nil, "completion bash"); rc != 0 || !strings.Contains(stdout, "etcdutl") {
-		t.Errorf("completion: rc %d", rc)
+		t.Errorf("completion bash: exit code %d, want 0 and a script for etcdutl", rc)
 	}
 	for line, want := range map[string]string{
 		"import":     "unknown command \"import\" for \"etcdutl\"",
@@ -225,7 +225,7 @@ func TestCommandLine(t *testing.T) {
 	} {
 		rc, _, stderr := command(nil, line)
 		if rc != 1 || strings.Count(stderr, "Error: "+want+"\n") != 2 {
-			t.Errorf("%s: rc %d, %q", line, rc, stderr)
+			t.Errorf("%s: exit code %d, stderr %q; want 1 and the error %q twice", line, rc, stderr, want)
 		}
 	}
 }
@@ -243,7 +243,8 @@ func TestMistakes(t *testing.T) {
 		rc, stdout, stderr := command(memfs.NewMem(), line)
 		if rc != want.rc || stdout != "" || strings.Contains(stderr, "Usage:\n") != want.usage ||
 			!strings.Contains(stderr, "Error: ") {
-			t.Errorf("%s: %d, stdout %q, stderr %s", line, rc, stdout, stderr)
+			t.Errorf("%s: exit code %d, stdout %q, stderr %q; want %d, an error, and usage = %v",
+				line, rc, stdout, stderr, want.rc, want.usage)
 		}
 	}
 	if rc, stdout, stderr := command(
@@ -251,6 +252,7 @@ func TestMistakes(t *testing.T) {
 		"hashkv --help",
 	); rc != 0 || !strings.HasPrefix(stdout, "Usage:\n") ||
 		stderr != "" {
-		t.Errorf("help: %d, %q, %q", rc, stdout, stderr)
+		t.Errorf("hashkv --help: exit code %d, stdout %q, stderr %q; want 0 and usage on stdout only",
+			rc, stdout, stderr)
 	}
 }

@@ -141,10 +141,12 @@ func TestKeepsPromises(t *testing.T) {
 	a := adopt(t, adopttest.Etcd{Terms: []uint64{1, 1, 1, 2, 2}, Commit: 3, Applied: 3, Term: 1, Records: 9})
 	if hs := a.log.HardState; a.log.LastIndex != 5 || hs.GetTerm() != 2 || hs.GetVote() != adopttest.OwnID ||
 		hs.GetCommit() != 3 {
-		t.Errorf("log to %d, %v", a.log.LastIndex, hs)
+		t.Errorf("last index %d, hard state %v; want index 5, term 2, the member's own vote and commit 3",
+			a.log.LastIndex, hs)
 	}
 	if len(a.replay.Entries) != 2 || a.checkpoint.Applied != 3 || a.checkpoint.AppliedTerm != 1 || a.records != 9 {
-		t.Errorf("%d entries behind %+v, %d records", len(a.replay.Entries), a.checkpoint, a.records)
+		t.Errorf("%d entries after checkpoint %+v, %d records; want 2 after index 3, term 1, and 9 records",
+			len(a.replay.Entries), a.checkpoint, a.records)
 	}
 	if a.Term != 2 || a.Revision != 10 || a.Compacted != -1 {
 		t.Errorf("adopted member = %+v, want term 2, revision 10 and compacted revision -1", a.Adopted)
@@ -173,7 +175,7 @@ func TestMarksRaftLog(t *testing.T) {
 			must(t, w.Close())
 		}
 		if foreign := new(wal.ForeignError); errors.As(err, &foreign) == c.ok || (err == nil) != c.ok {
-			t.Errorf("terms %v, mark %+v: %v", c.terms, mark, err)
+			t.Errorf("terms %v, mark %+v: got error %v, want ForeignError = %v", c.terms, mark, err, !c.ok)
 		}
 	}
 }
@@ -182,7 +184,8 @@ func TestTornLog(t *testing.T) {
 	for _, n := range []int{3, 8, 12, 100} {
 		a := adopt(t, adopttest.Etcd{Terms: []uint64{1, 1, 1}, Commit: 3, Applied: 2, Term: 1, Records: 1, TornBytes: n})
 		if a.log.LastIndex != 3 || a.log.Torn != "" || len(a.replay.Entries) != 1 {
-			t.Errorf("torn after %d bytes: %d entries, %q", n, a.log.LastIndex, a.log.Torn)
+			t.Errorf("torn after %d bytes: last index %d, torn %q; want 3, no torn tail and 1 entry to replay",
+				n, a.log.LastIndex, a.log.Torn)
 		}
 	}
 }
@@ -201,7 +204,8 @@ func TestReceivedDatabase(t *testing.T) {
 		adopttest.Etcd{Applied: 10, Term: 2, Records: 30}.WriteDB(t, disk, "d/member/snap/000000000000000a.snap.db")
 		a := adoptOn(t, disk)
 		if a.checkpoint.Applied != 10 || a.checkpoint.AppliedTerm != 2 || a.Revision != 31 || len(a.replay.Entries) != 0 {
-			t.Errorf("%+v, %d entries", a.checkpoint, len(a.replay.Entries))
+			t.Errorf("checkpoint %+v, %d entries to replay; want index 10, term 2, revision 31 and no entries",
+				a.checkpoint, len(a.replay.Entries))
 		}
 	}
 }
@@ -215,7 +219,8 @@ func TestStateBeyondLog(t *testing.T) {
 		a := adopt(t, e)
 		if hs := a.replay.HardState; len(a.replay.Entries) != 0 || a.checkpoint.Applied != 5 || hs.GetTerm() != 1 ||
 			hs.GetVote() != adopttest.OwnID {
-			t.Errorf("%s: %d entries behind %d, %v", name, len(a.replay.Entries), a.checkpoint.Applied, hs)
+			t.Errorf("%s: %d entries after index %d, hard state %v; want none after 5, term 1, own vote",
+				name, len(a.replay.Entries), a.checkpoint.Applied, hs)
 		}
 	}
 }
@@ -224,11 +229,12 @@ func TestStateBeyondLog(t *testing.T) {
 func TestOldDatabase(t *testing.T) {
 	a := adopt(t, adopttest.Etcd{Terms: []uint64{1, 4, 4}, Commit: 3, Applied: 2, Records: 4, Version: "3.6.0"})
 	if a.checkpoint.AppliedTerm != 4 {
-		t.Errorf("term %d", a.checkpoint.AppliedTerm)
+		t.Errorf("AppliedTerm = %d, want 4", a.checkpoint.AppliedTerm)
 	}
 	a = adopt(t, adopttest.Etcd{Terms: []uint64{1}, Commit: 1})
 	if a.checkpoint != nil || len(a.replay.Entries) != 1 || a.Revision != 1 {
-		t.Errorf("%+v, %d entries", a.checkpoint, len(a.replay.Entries))
+		t.Errorf("checkpoint %+v, %d entries to replay; want no checkpoint, 1 entry and revision 1",
+			a.checkpoint, len(a.replay.Entries))
 	}
 }
 
@@ -249,7 +255,7 @@ func TestMembersFollowRaft(t *testing.T) {
 	all := members.All()
 	if len(all) != 1 || all[0].ID != adopttest.OwnID || all[0].IsLearner || !members.IsRemoved(7) ||
 		!members.IsRemoved(8) {
-		t.Errorf("%+v, removed %v", all, members.Removed())
+		t.Errorf("members %+v, removed %v; want only the adopted voter, with 7 and 8 removed", all, members.Removed())
 	}
 	if !slices.Equal(conf.Voters, []uint64{adopttest.OwnID}) || len(conf.Learners) > 0 {
 		t.Errorf("configuration = %v, want this member as the only voter and no learners", conf)
@@ -298,7 +304,7 @@ func TestSections(t *testing.T) {
 	a := adopt(t, good)
 	for _, name := range []string{"leases", "members", "alarms", "auth-etcd"} {
 		if data, ok := a.checkpoint.Section(name); !ok || len(data) == 0 {
-			t.Errorf("no section %s", name)
+			t.Errorf("checkpoint section %s is missing or empty", name)
 		}
 	}
 }
@@ -522,7 +528,7 @@ func TestPowerCuts(t *testing.T) {
 			}
 			if Due(c.disk, d) {
 				if _, err := Run(t.Context(), options(c.disk, d)); err != nil {
-					t.Fatalf("%s: %v", c.at, err)
+					t.Fatalf("%s: Run: %v", c.at, err)
 				}
 			}
 			if !d.Guarded(c.disk) {
@@ -532,7 +538,8 @@ func TestPowerCuts(t *testing.T) {
 				t.Fatalf("%s: the original is not what it was", c.at)
 			}
 			if a := look(t, c.disk, d); a.checkpoint == nil || a.records != good.Records || a.log.LastIndex != 2 {
-				t.Fatalf("%s: %+v", c.at, a)
+				t.Fatalf("%s: adopted state = %+v, want a checkpoint, %d records and last index 2",
+					c.at, a, good.Records)
 			}
 			for _, p := range places {
 				if names, err := c.disk.List(
@@ -609,14 +616,14 @@ func TestElsewhere(t *testing.T) {
 	got, err := Run(t.Context(), o)
 	must(t, err)
 	if got.Original != outside {
-		t.Errorf("the original is %+v", got.Original)
+		t.Errorf("Original = %+v, want %+v", got.Original, outside)
 	}
 	if a := look(t, disk, datadir.Of("new/place", "")); a.records != good.Records {
 		t.Errorf("adopted member = %+v, want %d records", a, good.Records)
 	}
 	for name, content := range adopttest.Files(t, disk, "") {
 		if !strings.HasPrefix(name, "new/") && before[name] != content {
-			t.Errorf("%s has changed", name)
+			t.Errorf("%s changed, want files outside new/ untouched", name)
 		}
 	}
 }

@@ -45,7 +45,8 @@ func TestOverlay(t *testing.T) {
 		99,
 	); err != nil || string(content) != "short" ||
 		!slices.Equal(names, []string{"0", "1"}) {
-		t.Errorf("after %d operations: %v, %q", below.Ops()-before, names, content)
+		t.Errorf("after %d operations: names %v, content %q; want [0 1] and \"short\"",
+			below.Ops()-before, names, content)
 	}
 }
 

@@ -145,7 +145,8 @@ func TestNewIdentity(t *testing.T) {
 		again, err2 := Make([]Report{reportOf(1, 3, 1, 9)}, Options{Now: at})
 		if errors.Join(err, err2) != nil || p.NewCluster != again.NewCluster || seen[p.NewCluster] ||
 			p.NewCluster == p.Cluster {
-			t.Errorf("%v, %+v", err, p)
+			t.Errorf("plan = %+v, %v; want a new cluster ID that is unique and reproducible",
+				p, errors.Join(err, err2))
 		}
 		seen[p.NewCluster] = true
 	}

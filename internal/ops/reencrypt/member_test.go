@@ -153,7 +153,7 @@ func TestRun(t *testing.T) {
 		s.put()
 		if r := s.status(); r.State != off || r.PlaintextFiles == 0 || r.PlaintextBytes == 0 || r.EncryptedBytes != 0 ||
 			r.KeyId != "" {
-			t.Errorf("without a key: %v", r)
+			t.Errorf("status without a key = %v, want state off and only plaintext", r)
 		}
 		var rejected *errs.Error
 		if _, err := s.Conversion.RotateKeys(
@@ -173,7 +173,7 @@ func TestRun(t *testing.T) {
 			r.KeyId != "a" ||
 			r.Source != "file" ||
 			r.DataKeys != 1 {
-			t.Errorf("encrypted: %v", r)
+			t.Errorf("status = %v, want everything encrypted with one data key under file key a", r)
 		}
 
 		const week = 7 * 24 * 3600
@@ -188,7 +188,7 @@ func TestRun(t *testing.T) {
 		rotated, err := s.Conversion.RotateKeys(t.Context(), nil)
 		must(t, err)
 		if rotated.DataKey != 2 {
-			t.Errorf("data key %d", rotated.DataKey)
+			t.Errorf("DataKey after rotation = %d, want 2", rotated.DataKey)
 		}
 		s.await(encrypted)
 		s.stop()
@@ -222,7 +222,7 @@ func TestStates(t *testing.T) {
 			reencrypt.Config{Ring: r, FS: s.disk, Dirs: dirs, CheckRoot: func(context.Context) error { return nil }},
 		)
 		if got, err := m.EncryptionStatus(t.Context(), nil); err != nil || got.State != want {
-			t.Errorf("%v, %v; want %v", got, err, want)
+			t.Errorf("EncryptionStatus() = %v, %v; want state %v", got, err, want)
 		}
 	}
 	write := func(r *keyring.Ring) {

@@ -48,7 +48,7 @@ func TestConditions(t *testing.T) {
 			v.now = now
 			c.change(v, r)
 			if err := v.checkFirst(r); (err != nil) != strings.Contains(c.rejected, kind) {
-				t.Errorf("%s, %s: %v", c.name, kind, err)
+				t.Errorf("%s, %s: checkFirst() = %v, want an error only for %q", c.name, kind, err, c.rejected)
 			}
 		}
 	}
@@ -62,7 +62,7 @@ func TestNewIDIsUsedOnce(t *testing.T) {
 	for _, own.IsLearner = range []bool{true, false} {
 		for _, own.match = range []base.Index{0, 50} {
 			if err := v.checkState(r); (err == nil) != (own.IsLearner && own.match == 0) {
-				t.Errorf("%+v: %v", own, err)
+				t.Errorf("%+v: checkState() = %v, want nil only for a learner with match index 0", own, err)
 			}
 		}
 	}

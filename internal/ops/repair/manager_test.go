@@ -38,7 +38,7 @@ func newManager(t *testing.T, disk vfs.FS) *Manager {
 		Dirs:     dirs,
 		WAL:      wal.Options{FS: disk, Dir: dirs.WAL, Clock: clock.Real{}, SegmentBytes: 1 << 16},
 		Transfer: transfer.Options{SegmentBytes: 1 << 16},
-		Begin:    func() { t.Fatal("a repair begins") },
+		Begin:    func() { t.Fatal("a repair began unexpectedly") },
 		Alive:    func() {},
 		Clock:    clock.Real{},
 		Logger:   zap.NewNop(),
@@ -84,7 +84,7 @@ func TestSlowHashes(t *testing.T) {
 		m.Alive = func() { alive.Add(1) }
 		must(t, agreeWith(t, m, 30*aliveInterval+time.Second))
 		if alive.Load() < 30 {
-			t.Errorf("%d calls of Alive", alive.Load())
+			t.Errorf("Alive was called %d times, want at least 30", alive.Load())
 		}
 	})
 }
@@ -128,6 +128,7 @@ func TestNoSecondTry(t *testing.T) {
 	must(t, m.save(&job{Peers: []string{"http://leader"}, Received: "revlog-9"}))
 	err = m.Open(t.Context(), func() error { return &wal.CorruptError{} })
 	if err == nil || !strings.Contains(err.Error(), "before the last repair was over") || len(m.Dirs.Replaced(m.FS)) != 1 {
-		t.Errorf("%v; kept: %v", err, m.Dirs.Replaced(m.FS))
+		t.Errorf("Open() = %v, replaced directories %v; want an unfinished-repair error and one directory",
+			err, m.Dirs.Replaced(m.FS))
 	}
 }

@@ -88,7 +88,7 @@ func scrub(t *testing.T, m *app.Member) []*keelsonv1.Damage {
 			return s.Damage
 		}
 		if time.Now().After(end) {
-			t.Fatalf("after an hour: %v", s)
+			t.Fatalf("timed out after an hour with status %v", s)
 		}
 	}
 }
@@ -131,7 +131,7 @@ func TestDamage(t *testing.T) {
 						m := start(t, disk, key)
 						put(t, m)
 						if found := scrub(t, m); len(found) > 0 {
-							t.Fatalf("without damage: %v", found)
+							t.Fatalf("scrub of intact files found %v, want nothing", found)
 						}
 						victim := newest(t, disk, "data/member/"+f.dir, f.suffix)
 						if f.suffix == ".seg" { // the newest ones are not in use
@@ -140,7 +140,7 @@ func TestDamage(t *testing.T) {
 						harm(t, disk, victim)
 						found := scrub(t, m)
 						if len(found) != 1 || found[0].File != victim {
-							t.Errorf("%s: found %v", victim, found)
+							t.Errorf("scrub after damaging %s found %v, want only that file", victim, found)
 						}
 						must(t, m.Stop())
 					})

@@ -84,7 +84,7 @@ func TestPatience(t *testing.T) {
 		get(nil, time.Second)
 		get(nil, 0)
 		if p.asked != 2 || len(r.take()) != 1 {
-			t.Errorf("asked %d times", p.asked)
+			t.Errorf("got %d peer requests, want 2 requests and one report", p.asked)
 		}
 	})
 }
