@@ -74,11 +74,11 @@ func TestReadLater(t *testing.T) {
 	}
 	atOnce, later := run(ops), run(`success:{request_range:{key:"~large"}}`+ops)
 	if len(later.Responses) != len(atOnce.Responses)+1 {
-		t.Fatalf("%d responses", len(later.Responses))
+		t.Fatalf("got %d responses, want %d", len(later.Responses), len(atOnce.Responses)+1)
 	}
 	for i, want := range atOnce.Responses {
 		if got := later.Responses[i+1]; !proto.Equal(got, want) {
-			t.Errorf("operation %d\n\tanswers %v\n\tnot     %v", i, got, want)
+			t.Errorf("response to operation %d:\n\tgot  %v\n\twant %v", i, got, want)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func TestApplyReadsNoResponses(t *testing.T) {
 				continue // it can be applied only once
 			}
 			if n := allocated(func() { res, err = f.Apply(e, func(uint64) bool { return want }) }); n > most {
-				t.Errorf("kind %d: %d bytes were allocated", row.kind, n)
+				t.Errorf("kind %d: Apply allocated %d bytes, want at most %d", row.kind, n, most)
 			}
 			must(t, err)
 			if want != (res.Unread != nil) {
@@ -157,7 +157,7 @@ func TestApplyReadsNoResponses(t *testing.T) {
 	v := f.KV.View()
 	defer v.Release()
 	if _, ok := v.Get([]byte("k000")); ok {
-		t.Error("nothing was deleted")
+		t.Error("key k000 still exists, want it deleted")
 	}
 }
 

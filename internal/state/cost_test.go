@@ -34,7 +34,7 @@ func TestQuotaCosts(t *testing.T) {
 	if got := TxnCost(
 		decodedTxn(t, `success:{request_range:{key:"k"}} success:{request_delete_range:{key:"k"}}`),
 	); got != 0 {
-		t.Errorf("a transaction without puts costs %d", got)
+		t.Errorf("TxnCost of a transaction without puts = %d, want 0", got)
 	}
 	if got := PutCost(&wire.PutRequest{Key: make([]byte, 10), Value: make([]byte, 20)}); got != 286 {
 		t.Errorf("a put costs %d, want 286", got)
@@ -83,10 +83,10 @@ func TestCheckWork(t *testing.T) {
 	} {
 		r := decodedTxn(t, strings.Repeat(row.text+"\n", row.times))
 		if got := IsLight(r); got != row.light {
-			t.Errorf("%s: light: %v", row.name, got)
+			t.Errorf("%s: IsLight = %v, want %v", row.name, got, row.light)
 		}
 		if err := CheckWork(t.Context(), v, r, most); !row.light && !errors.Is(err, row.want) {
-			t.Errorf("%s: %v, want %v", row.name, err, row.want)
+			t.Errorf("%s: CheckWork = %v, want %v", row.name, err, row.want)
 		}
 	}
 }
@@ -104,7 +104,7 @@ func TestDeletedBy(t *testing.T) {
 		keys = append(keys, string(r.Key))
 	}
 	if !slices.Equal(keys, []string{"a", "b", "c", "d"}) {
-		t.Errorf("deletes of %q", keys)
+		t.Errorf("deleted keys = %q, want a, b, c and d", keys)
 	}
 }
 

@@ -91,7 +91,8 @@ func TestEqualMembers(t *testing.T) {
 			e := &raftpb.Entry{Index: proto.Uint64(follower.index), Term: proto.Uint64(1), Data: slices.Clone(data)}
 			b, errB := follower.Apply(e, func(uint64) bool { return false })
 			if (errA == nil) != (errB == nil) || a.Revision != b.Revision || (a.Err == nil) != (b.Err == nil) {
-				t.Fatalf("seed %d entry %d: %v %v %d, %v %v %d", seed, i, errA, a.Err, a.Revision, errB, b.Err, b.Revision)
+				t.Fatalf("seed %d entry %d: members disagree: errors %v, %v at revision %d vs. %v, %v at revision %d",
+					seed, i, errA, a.Err, a.Revision, errB, b.Err, b.Revision)
 			}
 			proposer.KV.Publish()
 			if rng.IntN(5) == 0 { // the end of a batch, then a little work
@@ -101,7 +102,7 @@ func TestEqualMembers(t *testing.T) {
 			}
 		}
 		if a, b := proposer.hashed(), follower.hashed(); a != b {
-			t.Fatalf("seed %d:\n%s\nand\n%s", seed, a, b)
+			t.Fatalf("seed %d: the states differ:\nproposer: %s\nfollower: %s", seed, a, b)
 		}
 	}
 }
@@ -124,7 +125,7 @@ func TestRejectedChangesNothing(t *testing.T) {
 		}
 	}
 	if rejected < 100 {
-		t.Fatalf("only %d were refused", rejected)
+		t.Fatalf("%d requests were rejected, want at least 100", rejected)
 	}
 }
 
@@ -205,7 +206,8 @@ func FuzzApply(f *testing.F) {
 		e := &raftpb.Entry{Index: proto.Uint64(b.index), Term: proto.Uint64(1), Data: data, Type: typ.Enum()}
 		rb, errB := b.Apply(e, func(uint64) bool { return false })
 		if (errA == nil) != (errB == nil) || ra.Revision != rb.Revision || (ra.Err == nil) != (rb.Err == nil) {
-			t.Fatalf("%+v %v\n%+v %v", ra, errA, rb, errB)
+			t.Fatalf("two members applied the same entry differently:\n%+v, error %v\n%+v, error %v",
+				ra, errA, rb, errB)
 		}
 		after := a.hashed()
 		if after != b.hashed() {

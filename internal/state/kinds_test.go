@@ -15,7 +15,7 @@ func TestEveryKindHasItsRow(t *testing.T) {
 		case k.Known() == (rules == &unknown):
 			t.Errorf("kind %d, %s: known in package wire %v, here %v", k, k, k.Known(), rules != &unknown)
 		case rules.run == nil:
-			t.Errorf("%s: nothing carries it out", k)
+			t.Errorf("%s: the rules have no run function", k)
 		case rules.decode == nil && rules.may != nil:
 			t.Errorf("%s: its permissions are checked, but it is not decoded", k)
 		}

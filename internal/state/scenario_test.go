@@ -138,7 +138,7 @@ func (f *feed) conf(args string) string {
 	must(f.t, err)
 	res, err := f.entry(raftpb.EntryConfChange, data)
 	if err == nil && (res.Conf != nil) != (res.Err == nil) {
-		f.t.Errorf("%s: Conf %v, Err %v", args, res.Conf, res.Err)
+		f.t.Errorf("%s: Conf = %v, Err = %v; want exactly one of them set", args, res.Conf, res.Err)
 	}
 	return f.show(res, err)
 }

@@ -10,7 +10,7 @@ func TestRealFires(t *testing.T) {
 	before := clk.Now()
 	tm := clk.NewTimer(time.Nanosecond)
 	if at := <-tm.C(); at.Before(before) {
-		t.Fatalf("fired at %v, before %v", at, before)
+		t.Fatalf("the timer fired at %v, want no earlier than %v", at, before)
 	}
 	tm.Reset(time.Hour)
 	if !tm.Stop() {

@@ -16,6 +16,6 @@ func TestYieldOnABusyMachine(t *testing.T) {
 		y.yield(func() time.Time { return now }, func() { now = now.Add(20 * time.Millisecond) })
 	}
 	if took := now.Sub(start); took.Round(100*time.Millisecond) != 1500*time.Millisecond {
-		t.Errorf("it took %v", took)
+		t.Errorf("elapsed time = %v, want about 1.5s", took)
 	}
 }

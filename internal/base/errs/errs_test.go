@@ -33,7 +33,7 @@ func TestOfficialClientKnowsEveryText(t *testing.T) {
 	for _, e := range All() {
 		_, known := rpctypes.Error(status.Error(2, e.Text)).(rpctypes.EtcdError)
 		if known == unknown[e] {
-			t.Errorf("%q: client knows it: %v", e.Text, known)
+			t.Errorf("%q: known to the etcd client = %v, want %v", e.Text, known, !known)
 		}
 	}
 }

@@ -85,11 +85,11 @@ func TestTimersAgain(t *testing.T) {
 		timer = g.Timer(time.Minute)
 		c.Advance(time.Minute - 1)
 		if fired(timer) {
-			t.Fatal("fired too early")
+			t.Fatal("the timer fired before its deadline")
 		}
 		c.Advance(1)
 		if !fired(timer) {
-			t.Fatal("did not fire")
+			t.Fatal("the timer did not fire at its deadline")
 		}
 		g.Release(timer)
 	}
@@ -99,7 +99,7 @@ func TestGate(t *testing.T) {
 	g := New(clock.Real{})
 	var gate Gate
 	if err := g.Await(t.Context(), &gate); err != nil || gate.IsShut() {
-		t.Fatal("a new gate is shut")
+		t.Fatal("Await on a new gate failed or the gate is shut, want it open")
 	}
 	gate.Open() // open already
 	gate.Shut()

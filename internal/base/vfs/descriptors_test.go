@@ -37,7 +37,7 @@ func TestRetrying(t *testing.T) {
 	}
 	faulty.Inject(memfs.Rule{Op: memfs.OpOpen, Err: syscall.ENFILE})
 	if _, err := p.Open("d/a"); !errors.Is(err, syscall.ENFILE) || errors.Is(err, vfs.ErrNoSpace) {
-		t.Errorf("after giving up: %v", err)
+		t.Errorf("Open after the last retry = %v, want ENFILE and not ErrNoSpace", err)
 	}
 	faulty.Clear()
 	// The last attempt succeeds after Retry returned false.

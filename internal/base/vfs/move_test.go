@@ -17,7 +17,7 @@ func TestSyncParentsErrors(t *testing.T) {
 		disk := memfs.NewFaulty(memfs.NewMem())
 		disk.Inject(memfs.Rule{Op: memfs.OpSyncDir, Name: "a", Err: cause})
 		if err := vfs.SyncParents(disk, "/a/b/c"); (err != nil) != fails {
-			t.Errorf("after %q: %v", cause, err)
+			t.Errorf("SyncParents with injected error %q = %v, want failure: %v", cause, err, fails)
 		}
 	}
 }

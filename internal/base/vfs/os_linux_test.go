@@ -23,7 +23,7 @@ func TestOSLockIsAnOpenFileDescriptionLock(t *testing.T) {
 		return unix.FcntlFlock(fd, unix.F_OFD_GETLK, &lock)
 	}))
 	if lock.Type != unix.F_WRLCK || lock.Start != 0 || lock.Len != 0 || lock.Pid != -1 {
-		t.Fatalf("the kernel knows the lock as %+v", lock)
+		t.Fatalf("F_OFD_GETLK reports %+v, want an OFD write lock on the whole file", lock)
 	}
 	must(t, other.Close())
 	must(t, f.Close())
@@ -38,10 +38,10 @@ func TestOSPreallocateRejectedKeepsTheLength(t *testing.T) {
 	if err := f.allocate(tooLarge); errors.Is(err, errors.ErrUnsupported) {
 		t.Skipf("the file system does not support fallocate: %v", err) // writing zeros would fill the disk
 	} else if err := f.Preallocate(tooLarge); err == nil {
-		t.Fatal("reserved")
+		t.Fatal("Preallocate of an oversized file succeeded, want an error")
 	}
 	if size, err := f.Size(); err != nil || size != 3 {
-		t.Fatalf("size %d, %v", size, err)
+		t.Fatalf("Size() = %d, %v; want 3, nil", size, err)
 	}
 	must(t, f.Close())
 }
@@ -55,7 +55,7 @@ func TestOSPreallocateReservesBlocks(t *testing.T) {
 	var st unix.Stat_t
 	must(t, unix.Stat(name, &st))
 	if st.Size != size || st.Blocks*512 < size {
-		t.Fatalf("%d bytes long, %d reserved", st.Size, st.Blocks*512)
+		t.Fatalf("the file has size %d with %d bytes reserved, want %d for both", st.Size, st.Blocks*512, size)
 	}
 	must(t, f.Close())
 }
@@ -71,13 +71,13 @@ func TestOSWriteAndSyncDoNotAllocate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}); n > 0 {
-		t.Errorf("WriteAt allocates %v times", n)
+		t.Errorf("WriteAt allocates %v times, want 0", n)
 	}
 	// The closure around the descriptor allocates once or twice.
 	if n := testing.AllocsPerRun(3, func() {
 		must(t, f.SyncData())
 	}); n > 4 {
-		t.Errorf("SyncData allocates %v times", n)
+		t.Errorf("SyncData allocates %v times, want at most 4", n)
 	}
 	must(t, f.Close())
 }
@@ -146,7 +146,7 @@ func TestAdvice(t *testing.T) {
 	}
 	data, unmap, ok, err := f.Map(size)
 	if err != nil || !ok {
-		t.Fatal(ok, err)
+		t.Fatalf("Map: ok = %v, err = %v; want true, nil", ok, err)
 	}
 	for _, at := range []int64{-1, 0, 1, int64(os.Getpagesize()), size - 1, size, size + 1<<20} {
 		WillNeed(data, at, at+5000)
@@ -169,7 +169,7 @@ func TestOSRemoveLargeSparesOtherNames(t *testing.T) {
 	must(t, RemoveLarge(OS{}, dir+"/a"))
 	got, err := os.ReadFile(dir + "/b")
 	if err != nil || !bytes.Equal(got, want) {
-		t.Fatalf("%d of %d bytes are left, %v", len(got), len(want), err)
+		t.Fatalf("the other name has %d bytes, want the original %d (error: %v)", len(got), len(want), err)
 	}
 }
 
@@ -181,12 +181,12 @@ func TestOSShrink(t *testing.T) {
 	must(t, err)
 	f.shrink() // it still has a name
 	if size, err := f.Size(); err != nil || size != 3*shrinkStepBytes {
-		t.Fatalf("%d bytes, %v", size, err)
+		t.Fatalf("Size() of a linked file after shrink = %d, %v; want %d, nil", size, err, 3*shrinkStepBytes)
 	}
 	must(t, OS{}.Remove(dir+"/a"))
 	f.shrink()
 	if size, err := f.Size(); err != nil || size > shrinkStepBytes {
-		t.Fatalf("%d bytes, %v", size, err)
+		t.Fatalf("Size() after shrink = %d, %v; want at most %d", size, err, shrinkStepBytes)
 	}
 	must(t, f.Close())
 }

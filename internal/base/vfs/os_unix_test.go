@@ -34,16 +34,16 @@ func TestOSFullDiskIsErrNoSpace(t *testing.T) {
 			got := wrapOS(err)
 			var p *fs.PathError
 			if !errors.Is(got, ErrNoSpace) || !errors.Is(got, errno) || !errors.As(got, &p) || p.Path != "p" {
-				t.Errorf("%v became %v", err, got)
+				t.Errorf("wrapOS(%v) = %v, want ErrNoSpace wrapping the errno and the path", err, got)
 			}
 		}
 		if got := wrapOS(errno); !errors.Is(got, ErrNoSpace) {
-			t.Errorf("%v became %v", errno, got)
+			t.Errorf("wrapOS(%v) = %v, want ErrNoSpace", errno, got)
 		}
 	}
 	other := &fs.PathError{Op: "write", Path: "p", Err: syscall.EIO}
 	if got := wrapOS(other); got != error(other) || errors.Is(got, ErrNoSpace) {
-		t.Errorf("%v became %v", other, got)
+		t.Errorf("wrapOS(%v) = %v, want the error unchanged", other, got)
 	}
 }
 
@@ -58,7 +58,8 @@ func TestOSWriteZerosExtends(t *testing.T) {
 	got, err := ReadFile(OS{}, name, 1<<20)
 	must(t, err)
 	if len(got) != 2*zeroChunkBytes+7 || string(got[:3]) != "abc" || strings.Trim(string(got[3:]), "\x00") != "" {
-		t.Fatalf("%d bytes, beginning %q", len(got), got[:3])
+		t.Fatalf("the file has %d bytes starting with %q, want %d: abc and then zeros",
+			len(got), got[:3], 2*zeroChunkBytes+7)
 	}
 }
 

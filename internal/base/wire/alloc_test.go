@@ -59,7 +59,7 @@ func TestDecodeAllocations(t *testing.T) {
 	for _, c := range cases {
 		if got := testing.AllocsPerRun(100, func() {
 			if c.run() != nil {
-				t.Fatal("refused")
+				t.Fatal("the measured function returned an error")
 			}
 		}); got > c.max {
 			t.Errorf("%s: %v allocations, at most %v allowed", c.name, got, c.max)

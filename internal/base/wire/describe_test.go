@@ -52,7 +52,8 @@ func TestDescribeIsBounded(t *testing.T) {
 		txn.Success = append(txn.Success, RequestOp{Put: &PutRequest{Key: key, Value: key}})
 	}
 	if d := txn.Describe(); len(d) > 64<<10 || !strings.Contains(d, "and 9936 more operations") {
-		t.Errorf("%d bytes, ending with %q", len(d), d[max(0, len(d)-100):])
+		t.Errorf("Describe returned %d bytes ending with %q, want at most 64 KiB and a count of omitted operations",
+			len(d), d[max(0, len(d)-100):])
 	}
 	wide := &TxnRequest{}
 	for range describedDepth - 1 {
@@ -63,14 +64,14 @@ func TestDescribeIsBounded(t *testing.T) {
 		}
 	}
 	if d := wide.Describe(); len(d) > 64<<10 {
-		t.Errorf("%d bytes of transactions in each other", len(d))
+		t.Errorf("Describe of nested transactions returned %d bytes, want at most 64 KiB", len(d))
 	}
 	deep := &TxnRequest{}
 	for range 100 {
 		deep = &TxnRequest{Success: []RequestOp{{Txn: deep}}}
 	}
 	if d := deep.Describe(); len(d) > 1<<10 {
-		t.Errorf("%d bytes", len(d))
+		t.Errorf("Describe of a deeply nested request returned %d bytes, want at most 1 KiB", len(d))
 	}
 }
 
@@ -80,7 +81,7 @@ func TestLongTxnIsNotDescribed(t *testing.T) {
 	body := field(2, field(4, bytes.Repeat(field(1), 10_000)))
 	got := DescribeRaftRequest(AppendRaftRequest(nil, RequestHeader{ID: 9}, KindTxn, body))
 	if want := "header:<ID:9 > kind:6 size:20008 "; got != want {
-		t.Errorf("%.80q, want %q", got, want)
+		t.Errorf("DescribeRaftRequest = %.80q, want %q", got, want)
 	}
 }
 

@@ -30,13 +30,13 @@ func TestReader(t *testing.T) {
 			again = func() *Reader { return NewRangeStreamReader(head, &elements{kvs: kvs}, more, count) }
 		}
 		if n := again().Size(); n != len(want) {
-			t.Fatalf("%d bytes announced, the message has %d", n, len(want))
+			t.Fatalf("Size() = %d, want %d", n, len(want))
 		}
 		if err := iotest.TestReader(again(), want); err != nil {
 			t.Fatal(err)
 		}
 		if f, err := ReadFrame(len(want), again()); err != nil || !bytes.Equal(f.Bytes(), want) {
-			t.Fatalf("the frame differs, %v", err)
+			t.Fatalf("ReadFrame failed or returned the wrong bytes (error: %v)", err)
 		}
 		r, piece, got := again(), make([]byte, 1+rng.IntN(700)), []byte(nil)
 		for {
@@ -46,7 +46,7 @@ func TestReader(t *testing.T) {
 				break
 			}
 			if err != nil || n < len(piece) && len(got) < len(want) {
-				t.Fatalf("%d of %d bytes: %v", n, len(piece), err)
+				t.Fatalf("read %d bytes, want %d (error: %v)", n, len(piece), err)
 			}
 		}
 		if !bytes.Equal(got, want) {
@@ -90,14 +90,14 @@ func TestReaderBreaks(t *testing.T) {
 	b := make([]byte, r.Size())
 	n, err := io.ReadFull(r, b)
 	if want := r.Size() - SizeElement(len("three")) - sizeVarint(3); n != want || !errors.Is(err, broken) {
-		t.Errorf("%d of %d bytes, %v", n, want, err)
+		t.Errorf("ReadFull = %d, %v; want %d and the injected error", n, err, want)
 	}
 	for range 2 {
 		if n, err := r.Read(b); n != 0 || !errors.Is(err, broken) {
-			t.Errorf("afterwards %d bytes, %v", n, err)
+			t.Errorf("Read after the failure = %d, %v; want 0 and the injected error", n, err)
 		}
 	}
 	if _, err := ReadFrame(r.Size(), NewRangeReader(ResponseHeader{}, list(), false, 3)); !errors.Is(err, broken) {
-		t.Errorf("a frame: %v", err)
+		t.Errorf("ReadFrame error = %v, want the injected error", err)
 	}
 }

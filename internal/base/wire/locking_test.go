@@ -173,6 +173,6 @@ func TestLockingResponsesEqualProto(t *testing.T) {
 func TestResignForgetsTheFormerLeader(t *testing.T) {
 	m := ResignRequest{Leader: &LeaderKey{Rev: 1}}
 	if err := m.UnmarshalWire(nil); err != nil || !reflect.DeepEqual(m, ResignRequest{}) {
-		t.Fatalf("%+v, %v", m, err)
+		t.Fatalf("UnmarshalWire(nil) produced %+v, %v; want an empty request, nil", m, err)
 	}
 }

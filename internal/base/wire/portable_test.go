@@ -46,7 +46,7 @@ func TestPortableKeepsTheRequest(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !txnLayout.matches(usual) {
-			t.Fatalf("the encoding %x is taken for unusual", usual)
+			t.Fatalf("txnLayout.matches(%x) = false, want true", usual)
 		}
 		encoded, err := Portable(KindTxn, append(bytes.Clone(usual), 0x78, 1))
 		got := new(etcdserverpb.TxnRequest)

@@ -31,7 +31,7 @@ func TestRaftEntry(t *testing.T) {
 			t.Errorf("%v is encoded as %x, want %x", e, got, want)
 		}
 		if len(head) > RaftEntryHeadBytes {
-			t.Errorf("%v: head of %d bytes", e, len(head))
+			t.Errorf("%v: the header has %d bytes, want at most %d", e, len(head), RaftEntryHeadBytes)
 		}
 		back, err := ParseRaftEntry(want)
 		if err != nil || !proto.Equal(back.Message(), e) {
@@ -42,11 +42,11 @@ func TestRaftEntry(t *testing.T) {
 	old, err := ParseRaftEntry([]byte{0x08, 0, 0x10, 2, 0x18, 3, 0x22, 1, 'a', 0x28, 9})
 	if e := old.Message(); err != nil || e.Type != nil || e.GetTerm() != 2 || e.GetIndex() != 3 ||
 		string(e.GetData()) != "a" {
-		t.Errorf("decoded %v, %v", e, err)
+		t.Errorf("ParseRaftEntry = %v, %v; want term 2, index 3, data \"a\" and no type", e, err)
 	}
 	for _, bad := range [][]byte{{0x08, 3, 0x10, 1}, {0x10, 1, 0x22, 9, 1}, {0x10}} {
 		if e, err := ParseRaftEntry(bad); err == nil {
-			t.Errorf("%x is %+v", bad, e)
+			t.Errorf("ParseRaftEntry(%x) = %+v, want an error", bad, e)
 		}
 	}
 }

@@ -68,7 +68,8 @@ func TestRaftRequestEqualsProto(t *testing.T) {
 				}
 				parsed, err := ParseRaftRequest(got)
 				if err != nil || parsed.Header != header || parsed.Kind != Kind(fd.Number()) || !bytes.Equal(parsed.Body, body) {
-					t.Fatalf("parsed %+v, %v", parsed, err)
+					t.Fatalf("ParseRaftRequest = %+v, %v; want header %+v, kind %d, body %x",
+						parsed, err, header, fd.Number(), body)
 				}
 			}
 		})
@@ -112,7 +113,7 @@ func TestParseRaftRequest(t *testing.T) {
 				t.Fatalf("error %v, want one: %v", err, c.err)
 			}
 			if got.Kind != c.kind || got.Header.ID != c.id || hex.EncodeToString(got.Body) != c.body {
-				t.Fatalf("got %+v", got)
+				t.Fatalf("parsed request = %+v, want kind %v, ID %v, body %s", got, c.kind, c.id, c.body)
 			}
 		})
 	}
@@ -124,7 +125,7 @@ func TestParseLeavesInputAlone(t *testing.T) {
 	in := []byte{0x22, 3, 0x0a, 1, 'k', 0x22, 3, 0x12, 1, 'v'}
 	before := bytes.Clone(in)
 	if _, err := ParseRaftRequest(in); err != nil || !bytes.Equal(in, before) {
-		t.Fatalf("err %v, input now %x", err, in)
+		t.Fatalf("ParseRaftRequest returned %v and left the input as %x, want nil and %x", err, in, before)
 	}
 }
 
@@ -144,7 +145,7 @@ func FuzzParseRaftRequest(f *testing.F) {
 		// Encoding the result and decoding it again must give the same result.
 		again, err := ParseRaftRequest(AppendRaftRequest(nil, got.Header, got.Kind, got.Body))
 		if err != nil || again.Header != got.Header || again.Kind != got.Kind || !bytes.Equal(again.Body, got.Body) {
-			t.Fatalf("%x: %+v became %+v (%v)", in, got, again, err)
+			t.Fatalf("%x: round trip of %+v = %+v, %v; want it unchanged", in, got, again, err)
 		}
 		// The library may reject the body, but if it accepts the message, it must decode the same header.
 		pb := new(etcdserverpb.InternalRaftRequest)
@@ -154,7 +155,7 @@ func FuzzParseRaftRequest(f *testing.F) {
 				id = pb.GetHeader().GetID()
 			}
 			if id != got.Header.ID || pb.GetHeader().GetUsername() != got.Header.Username {
-				t.Fatalf("%x: header %+v, library %v", in, got.Header, pb)
+				t.Fatalf("%x: header = %+v, want the ID and user name that protobuf decodes: %v", in, got.Header, pb)
 			}
 		}
 	})

@@ -50,7 +50,7 @@ func TestAllDecideAlike(t *testing.T) {
 		own[p.MemberID.String()] = true
 	}
 	if len(slices.Compact(plans)) != 1 || len(own) != 3 {
-		t.Errorf("plans differ or members are one:\n%s", strings.Join(plans, "\n"))
+		t.Errorf("want identical plans and 3 distinct member IDs, got:\n%s", strings.Join(plans, "\n"))
 	}
 }
 
@@ -140,7 +140,7 @@ func TestAlreadyBootstrapped(t *testing.T) {
 			got = err.Error()
 		}
 		if got != row.want {
-			t.Errorf("%v: %q, want %q", row.members, got, row.want)
+			t.Errorf("members %v: decision = %q, want %q", row.members, got, row.want)
 		}
 		if want := []string{"members http://10.0.0.1:1", "members http://10.0.0.2:1"}; !slices.Equal(p.calls, want) {
 			t.Errorf("asked %v, want %v", p.calls, want)

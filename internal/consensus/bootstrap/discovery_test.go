@@ -269,7 +269,8 @@ func TestDiscoveryRace(t *testing.T) {
 		}
 	}
 	if full != 2 || len(plans) != 1 || len(members) != 3 {
-		t.Errorf("%d refused, %d plans, %d members", full, len(plans), len(members))
+		t.Errorf("got %d ErrFullCluster errors, %d distinct plans and %d members; want 2, 1 and 3",
+			full, len(plans), len(members))
 	}
 }
 
@@ -298,7 +299,7 @@ func TestDiscoveryOutage(t *testing.T) {
 	}
 	p, err := decideAt(t, r, "n", me, clk)
 	if err != nil || len(p.Members) != 2 || len(clk.pauses) != 2 {
-		t.Errorf("%+v %v after %v", p, err, clk.pauses)
+		t.Errorf("got plan %+v, %v after pauses %v; want 2 members after 2 pauses", p, err, clk.pauses)
 	}
 }
 

@@ -25,7 +25,7 @@ func parsed(t *testing.T, args string) *config.Config {
 	t.Helper()
 	cfg, out := config.Parse(config.Input{Args: strings.Fields(args)})
 	if out.Err != nil || out.Done {
-		t.Fatalf("%s: %v %s", args, out.Err, out.Stderr)
+		t.Fatalf("config.Parse(%q) did not return a configuration: %v, stderr: %s", args, out.Err, out.Stderr)
 	}
 	return &cfg
 }

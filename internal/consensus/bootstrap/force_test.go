@@ -248,7 +248,7 @@ func checkAlone(t *testing.T, in LoneLog, f ForcedLog) {
 		}
 	}
 	if cs := store.ConfState(); !slices.Equal(cs.Voters, []uint64{uint64(in.MemberID)}) || len(cs.Learners) > 0 {
-		t.Errorf("not alone: %v", cs)
+		t.Errorf("ConfState() = %v, want this member as the only voter and no learners", cs)
 	}
 }
 
@@ -259,7 +259,7 @@ func TestForceDamagedChange(t *testing.T) {
 		if _, err := ForceNewCluster(
 			LoneLog{MemberID: 1, HardState: hardState(1, 1, 1), Entries: []*raftpb.Entry{e}},
 		); err == nil {
-			t.Errorf("%x accepted", data)
+			t.Errorf("ForceNewCluster with entry data %x succeeded, want an error", data)
 		}
 	}
 }

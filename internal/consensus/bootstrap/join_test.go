@@ -128,7 +128,7 @@ func TestCompatible(t *testing.T) {
 		}
 		for _, c := range p.calls {
 			if strings.Contains(c, "://own") {
-				t.Errorf("asked itself: %s", c)
+				t.Errorf("the member sent a request to its own URL: %s", c)
 			}
 		}
 	}
@@ -187,7 +187,8 @@ func TestResolveRetries(t *testing.T) {
 			start,
 		); got != row.want || passed > resolveTimeout ||
 			tries != min(row.failures, 30)+1 && row.want == "" {
-			t.Errorf("%d failures: %q after %v and %d attempts", row.failures, got, passed, tries)
+			t.Errorf("%d failures: got %q after %v and %d attempts, want %q within the timeout",
+				row.failures, got, passed, tries, row.want)
 		}
 	}
 }

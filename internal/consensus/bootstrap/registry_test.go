@@ -158,7 +158,7 @@ func TestRegistry(t *testing.T) {
 			continue
 		}
 		if want := []Registration{{"/r/members/c", "w", 6}}; !reflect.DeepEqual(batch, want) {
-			t.Errorf("%v, want %v", batch, want)
+			t.Errorf("registrations = %v, want %v", batch, want)
 		}
 		break
 	}
@@ -190,6 +190,6 @@ func TestRegistryOptions(t *testing.T) {
 	}
 	d.CAFile, d.Endpoints = "", nil
 	if _, err := OpenRegistry(d, zap.NewNop()); err == nil {
-		t.Error("no endpoints were accepted")
+		t.Error("OpenRegistry without endpoints succeeded, want an error")
 	}
 }

@@ -24,7 +24,8 @@ func TestLeadersSeen(t *testing.T) {
 		{2, true, 1}, {0, false, 0}, {3, true, 2},
 	} {
 		if seen, after := l.note(replica.State{Leader: step.leader}); seen != step.seen || after != step.after {
-			t.Errorf("step %d, leader %d: seen %v, after %d", i, step.leader, seen, after)
+			t.Errorf("step %d: note(leader %d) = %v, %d; want %v, %d",
+				i, step.leader, seen, after, step.seen, step.after)
 		}
 	}
 }

@@ -51,23 +51,23 @@ func TestRoundTrip(t *testing.T) {
 		url,
 	); err != nil || cluster != recordedCluster ||
 		!reflect.DeepEqual(ms, want.Members()) {
-		t.Errorf("members: %v %v %v", ms, cluster, err)
+		t.Errorf("got members %v, cluster %v, error %v; want the recorded members and cluster", ms, cluster, err)
 	}
 	if v, err := c.Version(
 		ctx,
 		url,
 	); err != nil ||
 		v != (Versions{Server: "3.7.1", Cluster: "3.7.0", Storage: "3.7.0", FirstRevision: 21}) {
-		t.Errorf("version: %v %v", v, err)
+		t.Errorf("got versions %v, %v; want server 3.7.1, cluster and storage 3.7.0, first revision 21", v, err)
 	}
 	if d, err := c.DowngradeEnabled(ctx, url); err != nil || d {
-		t.Errorf("downgrade: %v %v", d, err)
+		t.Errorf("DowngradeEnabled = %v, %v; want false, nil", d, err)
 	}
 	if h, err := c.HashKV(ctx, url, recordedCluster, 3); err != nil || h != (HashKVReply{3, 218506979, 2, 3}) {
-		t.Errorf("hash: %v %v", h, err)
+		t.Errorf("HashKV = %v, %v; want {3 218506979 2 3}, nil", h, err)
 	}
 	if ttl, err := c.RenewLease(ctx, url, 7); err != nil || ttl != 600 {
-		t.Errorf("renew: %v %v", ttl, err)
+		t.Errorf("RenewLease = %v, %v; want 600, nil", ttl, err)
 	}
 	for _, keys := range []bool{false, true} {
 		reply, err := want.LeaseTimeToLiveHere(ctx, 7, keys)
@@ -75,7 +75,7 @@ func TestRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := c.LeaseTimeToLive(ctx, url, 7, keys); err != nil || !reflect.DeepEqual(got, reply) {
-			t.Errorf("time to live: %v %v", got, err)
+			t.Errorf("LeaseTimeToLive = %v, %v; want %v, nil", got, err, reply)
 		}
 	}
 	if r, err := c.Record(
@@ -85,7 +85,7 @@ func TestRoundTrip(t *testing.T) {
 		base.Revision{Main: 2, Sub: 1},
 	); err != nil || r.Rev != (base.Revision{Main: 2, Sub: 1}) ||
 		string(r.KV) != "value" {
-		t.Errorf("record: %v %v", r, err)
+		t.Errorf("got record %v, %v; want \"value\" at revision 2.1", r, err)
 	}
 	if d, err := c.Digests(
 		ctx,
@@ -93,7 +93,7 @@ func TestRoundTrip(t *testing.T) {
 		recordedCluster,
 	); err != nil || !d.Known || len(d.Points) != 1 ||
 		d.Points[0] != (Digest{Index: 7, Sum: 1<<64 - 1}) {
-		t.Errorf("digests: %v %v", d, err)
+		t.Errorf("got digests %v, %v; want one known digest at index 7 with the maximum sum", d, err)
 	}
 	if r, err := c.Record(ctx, url, recordedCluster, base.Revision{Main: 3}); err == nil || isPeerError(err) {
 		t.Errorf("record that the other member does not have: %v %v", r, err)
@@ -114,7 +114,7 @@ func TestRoundTrip(t *testing.T) {
 		{"time to live unknown", last(c.LeaseTimeToLive(ctx, url, -1, true)), errs.ErrLeaseNotFound},
 	} {
 		if !errors.Is(row.err, row.want) {
-			t.Errorf("%s: %v, want %v", row.what, row.err, row.want)
+			t.Errorf("%s: error = %v, want %v", row.what, row.err, row.want)
 		}
 	}
 }
@@ -218,7 +218,7 @@ func TestNoResponse(t *testing.T) {
 					continue // would need over 100 MiB, and the same code enforces the limit
 				}
 				if err := ask(t.Context(), url); err == nil || isPeerError(err) {
-					t.Errorf("%s: %v", what, err)
+					t.Errorf("%s: error = %v, want a failure that is not a peer error", what, err)
 				}
 			}
 		})
@@ -242,10 +242,10 @@ func TestDeadPeers(t *testing.T) {
 	defer close(end)
 	for what, ask := range asks(c) {
 		if err := ask(t.Context(), dead); err == nil || isPeerError(err) {
-			t.Errorf("%s of a dead peer: %v", what, err)
+			t.Errorf("%s to a dead peer: error = %v, want a failure that is not a peer error", what, err)
 		}
 		if err := ask(t.Context(), "http://[::1"); err == nil || isPeerError(err) {
-			t.Errorf("%s of no URL: %v", what, err)
+			t.Errorf("%s to an invalid URL: error = %v, want a failure that is not a peer error", what, err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() {
@@ -253,7 +253,7 @@ func TestDeadPeers(t *testing.T) {
 			cancel()
 		}()
 		if err := ask(ctx, silent); !errors.Is(err, context.Canceled) {
-			t.Errorf("%s of a silent peer: %v", what, err)
+			t.Errorf("%s to a silent peer: error = %v, want context.Canceled", what, err)
 		}
 	}
 }
@@ -298,7 +298,7 @@ func TestUnusableResponses(t *testing.T) {
 			_, _ = w.Write([]byte(row.body))
 		}))
 		if err := asks(c)[row.what](t.Context(), url); err == nil || !strings.Contains(err.Error(), "invalid response") {
-			t.Errorf("%s %q: %v", row.what, row.body, err)
+			t.Errorf("%s with body %q: error = %v, want \"invalid response\"", row.what, row.body, err)
 		}
 	}
 }

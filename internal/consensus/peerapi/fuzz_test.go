@@ -40,12 +40,12 @@ func FuzzMembers(f *testing.F) {
 		}
 		for i, m := range ms {
 			if m.ID == 0 || i > 0 && ms[i-1].ID >= m.ID {
-				t.Fatalf("accepted %v", ms)
+				t.Fatalf("decoded members %v, want nonzero IDs in ascending order", ms)
 			}
 		}
 		again, err := decodeMembers(encode(ms))
 		if err != nil || !slices.EqualFunc(ms, again, equalOnTheWire) {
-			t.Fatalf("%v became %v (%v)", ms, again, err)
+			t.Fatalf("round trip of %v = %v, %v; want it unchanged", ms, again, err)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func FuzzHashKV(f *testing.F) {
 		}
 		again, err := decodeHash(encode(hashResponse{&hashHeader{h.Revision}, h.Hash, h.CompactRevision, h.HashRevision}))
 		if err != nil || again != h {
-			t.Fatalf("%v became %v (%v)", h, again, err)
+			t.Fatalf("round trip of %v = %v, %v; want it unchanged", h, again, err)
 		}
 	})
 }
@@ -89,7 +89,7 @@ func FuzzLeases(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		// A message type without fields accepts every valid encoding.
 		if _, ok := unwrap(b); ok && proto.Unmarshal(b, &pb.AuthEnableRequest{}) != nil {
-			t.Fatalf("%x accepted", b)
+			t.Fatalf("unwrap accepted %x, which protobuf rejects", b)
 		}
 		r, err := decodeTimeToLive(b)
 		if err != nil {
@@ -102,7 +102,7 @@ func FuzzLeases(f *testing.F) {
 		again, err := decodeTimeToLive(out)
 		if err != nil || again.ID != r.ID || again.TTL != r.TTL || again.GrantedTTL != r.GrantedTTL ||
 			!slices.EqualFunc(again.Keys, r.Keys, bytes.Equal) {
-			t.Fatalf("%v became %v (%v)", r, again, err)
+			t.Fatalf("round trip of %v = %v, %v; want it unchanged", r, again, err)
 		}
 	})
 }

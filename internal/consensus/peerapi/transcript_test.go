@@ -121,7 +121,7 @@ func readResponse(t *testing.T, line string, r *bufio.Reader) string {
 	for {
 		l, err := r.ReadString('\n')
 		if err != nil {
-			t.Fatalf("%s: %v after %q", line, err, out.String())
+			t.Fatalf("reading the response to %s: %v after %q", line, err, out.String())
 		}
 		fmt.Sscanf(l, "Content-Length: %d", &length)
 		if !strings.HasPrefix(l, "Date: ") {
@@ -135,7 +135,7 @@ func readResponse(t *testing.T, line string, r *bufio.Reader) string {
 		length = 0
 	}
 	if _, err := io.CopyN(&out, r, int64(length)); err != nil {
-		t.Fatalf("%s: %v", line, err)
+		t.Fatalf("reading the body of the response to %s: %v", line, err)
 	}
 	return out.String()
 }
@@ -144,7 +144,7 @@ func unquote(t *testing.T, s string) string {
 	t.Helper()
 	var out string
 	if _, err := fmt.Sscanf(`"`+strings.Trim(s, "`")+`"`, "%q", &out); err != nil {
-		t.Fatalf("%s: %v", s, err)
+		t.Fatalf("unquoting %s: %v", s, err)
 	}
 	return out
 }

@@ -52,7 +52,7 @@ func TestAllocations(t *testing.T) {
 			t.Fatal(err)
 		}
 	}); n > 0 {
-		t.Errorf("%v allocations to encode", n)
+		t.Errorf("encoding allocates %v times, want 0", n)
 	}
 	frame := encodeAll(t, msgAppStream, first, m)[1]
 	d := newDecoder(msgAppStream, nil)
@@ -66,6 +66,6 @@ func TestAllocations(t *testing.T) {
 			t.Fatal(err)
 		}
 	}); n > 2+2*entries {
-		t.Errorf("%v allocations to decode %d entries", n, entries)
+		t.Errorf("got %v allocations to decode %d entries, want at most %d", n, entries, 2+2*entries)
 	}
 }

@@ -84,21 +84,22 @@ func TestReplacedConnection(t *testing.T) {
 	_, first := rawStream(t, n, msgAppStream)
 	if first.Header.Get("X-Server-Version") != "3.7.1" || first.Header.Get("X-Etcd-Cluster-ID") != testCluster.String() ||
 		first.Header.Get(headerSnapshot) != FormatRecords {
-		t.Errorf("headers %v", first.Header)
+		t.Errorf("headers = %v, want server version 3.7.1, the cluster ID and the records snapshot format",
+			first.Header)
 	}
 	eventually(t, "the writer", func() bool { return n.peer(1).streams[msgAppStream].writing.Load() != nil })
 	d := streamDecoder(msgAppStream, first)
 	for i := range uint64(3) {
 		n.Send([]*pb.Message{appendMessage(2, 1, i, 2, 2, i, "x")})
 		if m := nextMessage(t, d); m.GetIndex() != i {
-			t.Fatalf("got %v", m)
+			t.Fatalf("received %v, want index %d", m, i)
 		}
 	}
 	secondConn, second := rawStream(t, n, msgAppStream)
 	for {
 		if _, _, err := d.next(); err != nil {
 			if err.Error() != "EOF" {
-				t.Errorf("the old stream ended with %v", err)
+				t.Errorf("the old stream ended with %v, want EOF", err)
 			}
 			break
 		}
@@ -106,7 +107,7 @@ func TestReplacedConnection(t *testing.T) {
 	n.Send([]*pb.Message{appendMessage(2, 1, 3, 2, 2, 3, "y")})
 	d = streamDecoder(msgAppStream, second)
 	if m := nextMessage(t, d); m.GetIndex() != 3 || len(m.Entries) != 1 {
-		t.Errorf("got %v", m)
+		t.Errorf("received %v, want index 3 with one entry", m)
 	}
 	n.raft.until(t, "raft to hear of it", func() bool { return len(n.raft.unreachable) > 0 })
 	// Without the MsgApp stream, MsgApp uses the message stream. After that, no stream is left.
@@ -116,7 +117,7 @@ func TestReplacedConnection(t *testing.T) {
 	eventually(t, "the loss", func() bool { return n.peer(1).streams[msgAppStream].writing.Load() == nil })
 	n.Send([]*pb.Message{appendMessage(2, 1, 4, 2, 2, 3, "z")})
 	if m := nextMessage(t, streamDecoder(messageStream, other)); m.GetType() != pb.MsgApp || m.GetIndex() != 4 {
-		t.Errorf("got %v", m)
+		t.Errorf("received %v, want a MsgApp with index 4", m)
 	}
 	conn.Close()
 	eventually(t, "the loss", func() bool { return n.peer(1).streams[messageStream].writing.Load() == nil })
@@ -163,15 +164,15 @@ func TestPipelineWithoutStreams(t *testing.T) {
 		return false
 	})
 	if got := a.stats.get("send failed"); got != failed {
-		t.Errorf("%d more sends failed", got-failed)
+		t.Errorf("%d more sends failed, want none", got-failed)
 	}
 	if since, ok := a.ActiveSince(2); ok && since.IsZero() {
-		t.Error("active since never")
+		t.Error("ActiveSince(2) reports an active peer with a zero time")
 	}
 	// Send to an unknown member and to member 0, and send a snapshot message without its data.
 	a.Send([]*pb.Message{heartbeat(1, 99, 1), heartbeat(1, 0, 1), snapshotMessage(1, 2, 9)})
 	if len(a.raft.snapshots) != 1 || a.raft.snapshots[0] != "2 false" {
-		t.Errorf("snapshots: %v", a.raft.snapshots)
+		t.Errorf("snapshot reports = %v, want [2 false]", a.raft.snapshots)
 	}
 }
 
@@ -193,7 +194,7 @@ func TestSlowReader(t *testing.T) {
 		w.q.mu.Unlock()
 	}
 	if highest > streamBytes+2<<20 {
-		t.Errorf("%d bytes were queued", highest)
+		t.Errorf("up to %d bytes were queued, want at most %d", highest, streamBytes+2<<20)
 	}
 	n.raft.until(t, "raft to hear of it", func() bool { return len(n.raft.unreachable) > 0 })
 	eventually(t, "an empty queue", func() bool {
@@ -345,7 +346,7 @@ func TestRedialsAreLimited(t *testing.T) {
 		<-dialled
 		clk.BlockUntil(2 + 4 + 2)
 		if len(dialled) > 0 {
-			t.Fatal("dialled again at once")
+			t.Fatal("the peer was dialed again without a pause")
 		}
 		clk.Advance(redialInterval)
 	}

@@ -49,7 +49,7 @@ func TestStreamsKeepOrder(t *testing.T) {
 			}
 		}
 		if len(n.raft.unreachable) > 0 {
-			t.Errorf("member %v called %v unreachable", n.id, n.raft.unreachable)
+			t.Errorf("member %v reported %v as unreachable, want none", n.id, n.raft.unreachable)
 		}
 		eventually(t, "bytes in the metrics", func() bool { return n.stats.get("sent") > 0 && n.stats.get("received") > 0 })
 	}

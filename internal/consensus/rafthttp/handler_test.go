@@ -80,21 +80,21 @@ func TestStreamRejections(t *testing.T) {
 		resp := ask(t, n, c.method, c.path, nil, c.change)
 		text := bodyText(t, resp)
 		if resp.StatusCode != c.status || text != c.text {
-			t.Errorf("%s: %d %q, want %d %q", c.name, resp.StatusCode, text, c.status, c.text)
+			t.Errorf("%s: response = %d %q, want %d %q", c.name, resp.StatusCode, text, c.status, c.text)
 		}
 		checked := c.status != 405 && c.text != "404 page not found"
 		if got := resp.Header.Get("X-Server-Version"); (got == "3.7.1") != checked {
-			t.Errorf("%s: the response has version %q", c.name, got)
+			t.Errorf("%s: X-Server-Version = %q, want it set: %v", c.name, got, checked)
 		}
 		if got := resp.Header.Get("X-Etcd-Cluster-ID"); (got == testCluster.String()) != checked {
-			t.Errorf("%s: the response has cluster %q", c.name, got)
+			t.Errorf("%s: X-Etcd-Cluster-ID = %q, want it set: %v", c.name, got, checked)
 		}
 	}
 	if n.mu.remotes[0x77] == nil || n.mu.remotes[0xdead] != nil || len(n.mu.remotes) != 1 {
-		t.Errorf("remotes: %v", n.mu.remotes)
+		t.Errorf("remotes = %v, want only member 77", n.mu.remotes)
 	}
 	if !n.logged("request cluster ID mismatch") && !n.logged("failed version compatibility check") {
-		t.Error("nothing was logged")
+		t.Error("neither a cluster ID mismatch nor a version mismatch was logged")
 	}
 }
 
@@ -170,10 +170,10 @@ func TestPostMessage(t *testing.T) {
 	} {
 		resp := ask(t, n, c.method, "/raft", c.body, c.change)
 		if text := bodyText(t, resp); resp.StatusCode != c.status || text != c.text {
-			t.Errorf("%s: %d %q, want %d %q", c.name, resp.StatusCode, text, c.status, c.text)
+			t.Errorf("%s: response = %d %q, want %d %q", c.name, resp.StatusCode, text, c.status, c.text)
 		}
 		if allow := resp.Header.Get("Allow"); (c.status == 405) != (allow == "POST") {
-			t.Errorf("%s: allows %q", c.name, allow)
+			t.Errorf("%s: Allow header = %q, want POST with status 405 and not otherwise", c.name, allow)
 		}
 	}
 	wantMessages(t, n.raft.got, []*pb.Message{heartbeat(1, 2, 5), heartbeat(1, 2, 5)})
@@ -219,7 +219,7 @@ func TestPostCutOff(t *testing.T) {
 		t.Errorf("got response %q, %v; want a 400", head, err)
 	}
 	if len(n.raft.got) > 0 {
-		t.Error("raft got something")
+		t.Error("Raft received a message, want none")
 	}
 }
 
@@ -266,6 +266,6 @@ func TestRemotesAreBounded(t *testing.T) {
 	n.AddRemote(2, []string{"http://127.0.0.1:1"})
 	n.AddRemote(7, []string{"nonsense"})
 	if len(n.mu.remotes) != maxRemotes {
-		t.Errorf("%d remotes", len(n.mu.remotes))
+		t.Errorf("got %d remotes, want %d", len(n.mu.remotes), maxRemotes)
 	}
 }

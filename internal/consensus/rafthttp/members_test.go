@@ -35,14 +35,14 @@ func TestMembersChange(t *testing.T) {
 	a.AddPeer(2, []string{"http://127.0.0.1:1"})
 	a.SetPeers(map[base.MemberID][]string{2: {b.server.URL}})
 	if a.peer(2) != before || a.peer(3) != nil || len(a.mu.peers) != 1 {
-		t.Error("wrong set of peers")
+		t.Error("after SetPeers, want the existing peer 2 and no other")
 	}
 	if a.SnapshotFormat(2) != FormatRecords || a.SnapshotFormat(9) != FormatDB {
-		t.Error("wrong snapshot format")
+		t.Error("SnapshotFormat is wrong: want FormatRecords for member 2 and FormatDB for member 9")
 	}
 	a.AddPeer(4, []string{"ftp://x"})
 	if a.peer(4) != nil || !a.logged("a member has no usable peer URL") {
-		t.Error("a peer without a usable URL")
+		t.Error("want no peer and a log message for a member without a usable URL")
 	}
 }
 
@@ -60,7 +60,7 @@ func TestProber(t *testing.T) {
 		}
 		pr.probe()
 		if pr.health == nil {
-			t.Error("a dead URL is healthy")
+			t.Error("the probe of a dead URL reported no error")
 		}
 		a.logs.TakeAll()
 		if pr.sample() != alertInterval || !a.logged("prober detected unhealthy status") {
@@ -75,7 +75,7 @@ func TestProber(t *testing.T) {
 		}
 	}
 	if got := a.stats.get("round trips"); got != 6 {
-		t.Errorf("%d samples", got)
+		t.Errorf("got %d round-trip samples, want 6", got)
 	}
 }
 
@@ -107,7 +107,7 @@ func TestStopEndsEverything(t *testing.T) {
 	}
 	a.Stop()
 	if err := <-sent; err == nil {
-		t.Error("the snapshot succeeded")
+		t.Error("sending the snapshot succeeded despite Stop, want an error")
 	}
 	b.Stop()
 	a.Send([]*pb.Message{heartbeat(1, 2, 1)})

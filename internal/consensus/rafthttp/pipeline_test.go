@@ -48,9 +48,9 @@ func TestProposalsArriveOnce(t *testing.T) {
 		Entries: []*pb.Entry{{Data: []byte("x")}},
 	}
 	if times := post(proposal); times != 1 {
-		t.Errorf("a proposal was posted %d times", times)
+		t.Errorf("a proposal was posted %d times, want 1", times)
 	}
 	if times := post(heartbeat(1, 2, 0)); times < 2 {
-		t.Errorf("a heartbeat was posted %d times", times)
+		t.Errorf("a heartbeat was posted %d times, want at least 2", times)
 	}
 }

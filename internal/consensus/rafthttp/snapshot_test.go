@@ -33,7 +33,8 @@ func TestSnapshotArrives(t *testing.T) {
 			t.Fatal(err)
 		}
 		if b.state.bodies[i] != big || b.state.formats[i] != format || b.state.errs[i] != nil {
-			t.Errorf("arrived: %d bytes, format %q, %v", len(b.state.bodies[i]), b.state.formats[i], b.state.errs[i])
+			t.Errorf("received %d bytes in format %q, error %v; want the %d bytes sent, in format %q",
+				len(b.state.bodies[i]), b.state.formats[i], b.state.errs[i], len(big), format)
 		}
 	}
 	wantMessages(t, b.raft.got, []*pb.Message{m, m})
@@ -64,16 +65,16 @@ func TestSnapshotAborted(t *testing.T) {
 		return broken
 	})
 	if !errors.Is(err, broken) {
-		t.Errorf("%v, want %v", err, broken)
+		t.Errorf("sending the snapshot returned %v, want %v", err, broken)
 	}
 	eventually(t, "the receiver's end", func() bool { return b.stats.get("snapshot received false") == 1 })
 	b.state.mu.Lock()
 	if len(b.state.errs) != 1 || b.state.errs[0] == nil {
-		t.Errorf("the receiver read to %v", b.state.errs)
+		t.Errorf("the receiver's read errors = %v, want one error", b.state.errs)
 	}
 	b.state.mu.Unlock()
 	if len(b.raft.got) > 0 {
-		t.Error("raft got a message")
+		t.Error("Raft received a message, want none")
 	}
 	if got := fmt.Sprint(a.raft.snapshots, a.raft.unreachable); got != "[2 false] [2]" {
 		t.Errorf("reported snapshots and unreachable peers = %s, want [2 false] [2]", got)
@@ -156,7 +157,7 @@ func TestSnapshotResponses(t *testing.T) {
 	} {
 		resp := ask(t, n, c.method, "/raft/snapshot", strings.NewReader(c.body), c.change)
 		if text := bodyText(t, resp); resp.StatusCode != c.status || text != c.text && c.text != "" {
-			t.Errorf("%s: %d %q, want %d %q", c.name, resp.StatusCode, text, c.status, c.text)
+			t.Errorf("%s: response = %d %q, want %d %q", c.name, resp.StatusCode, text, c.status, c.text)
 		}
 	}
 	n.state.fail = errors.New("disk full")
@@ -188,7 +189,7 @@ func TestShortSnapshot(t *testing.T) {
 	conn.Close()
 	eventually(t, "the end", func() bool { return n.stats.get("snapshot received false") == 1 })
 	if len(n.state.errs) != 1 || n.state.errs[0] == nil || len(n.raft.got) > 0 {
-		t.Errorf("read to %v, raft got %v", n.state.errs, n.raft.got)
+		t.Errorf("read errors = %v, Raft messages = %v; want one error and no messages", n.state.errs, n.raft.got)
 	}
 }
 
@@ -218,7 +219,7 @@ func TestOneSnapshotAtATime(t *testing.T) {
 			t.Errorf("snapshot of the same term: got %q, want a rejection", got)
 		}
 	case got := <-first:
-		t.Fatal("the first has ended: ", got)
+		t.Fatalf("the first snapshot ended early with %v", got)
 	}
 	later := snapshotMessage(3, 2, 12)
 	later.Term = proto.Uint64(4)

@@ -127,7 +127,7 @@ func TestMessageStreamBytes(t *testing.T) {
 	}
 	got := decodeAll(t, messageStream, append(old, frames[1]...))
 	if len(got) != 2 || got[0] != nil || !proto.Equal(got[1], m) {
-		t.Errorf("decoded %v", got)
+		t.Errorf("decoded %v, want nil followed by %v", got, m)
 	}
 }
 
@@ -174,10 +174,10 @@ func TestHostileFrames(t *testing.T) {
 			_, _, err = d.next()
 		}
 		if !errors.Is(err, c.want) {
-			t.Errorf("%s: %v, want %v", c.name, err, c.want)
+			t.Errorf("%s: next() error = %v, want %v", c.name, err, c.want)
 		}
 		if used := d.memory.used.Load(); used != 0 {
-			t.Errorf("%s: %d bytes of the allowance are gone", c.name, used)
+			t.Errorf("%s: %d bytes of the read budget were not released", c.name, used)
 		}
 	}
 }
@@ -189,12 +189,12 @@ func TestMemoryFollowsTheBytes(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	if _, _, err := newDecoder(messageStream, bytes.NewReader(b)).next(); err == nil {
-		t.Fatal("decoded")
+		t.Fatal("next() succeeded, want an error")
 	}
 	runtime.ReadMemStats(&after)
 	allocated := after.TotalAlloc - before.TotalAlloc
 	if allocated > 2*firstRead {
-		t.Errorf("%d bytes allocated", allocated)
+		t.Errorf("the decoder allocated %d bytes, want at most %d", allocated, 2*firstRead)
 	}
 }
 
@@ -208,10 +208,10 @@ func TestCrowd(t *testing.T) {
 	)
 	d.memory = a
 	if _, _, err := d.next(); !errors.Is(err, errReadBudget) {
-		t.Errorf("%v, want %v", err, errReadBudget)
+		t.Errorf("next() error = %v, want %v", err, errReadBudget)
 	}
 	if got := a.used.Load(); got != readingLimit-firstRead {
-		t.Errorf("%d bytes are in use after it", got)
+		t.Errorf("%d bytes of the read budget are in use, want %d", got, readingLimit-firstRead)
 	}
 }
 
@@ -241,7 +241,7 @@ func TestCrowdOfPosts(t *testing.T) {
 	}
 	unfinished := 0
 	if err := tr.posts.take(2*maxOtherPostBytes, &unfinished); err != nil {
-		t.Fatalf("the only request: %v", err)
+		t.Fatalf("take for the only request in progress = %v, want nil", err)
 	}
 	if long, short := post(3<<20), post(100); long != http.StatusBadRequest || short != http.StatusNoContent {
 		t.Errorf("status %d for a long request and %d for a short one", long, short)
@@ -249,7 +249,7 @@ func TestCrowdOfPosts(t *testing.T) {
 	tr.posts.give(unfinished)
 	tr.reading.used.Store(readingLimit)
 	if long := post(3 << 20); long != http.StatusNoContent || tr.posts.used.Load() != 0 {
-		t.Errorf("afterwards: status %d, %d bytes are in use", long, tr.posts.used.Load())
+		t.Errorf("got status %d with %d bytes in use, want 204 and 0", long, tr.posts.used.Load())
 	}
 }
 
@@ -288,11 +288,11 @@ func fuzzStream(f *testing.F, kind streamKind, seeds ...*pb.Message) {
 			}
 			if got.GetType() != m.GetType() || got.GetIndex() != m.GetIndex() || got.GetTerm() != m.GetTerm() ||
 				len(got.Entries) != len(m.Entries) {
-				t.Fatalf("%v came back as %v", m, got)
+				t.Fatalf("round trip of %v = %v, want the same type, index, term and entry count", m, got)
 			}
 		}
 		if used := d.memory.used.Load(); used != 0 {
-			t.Fatalf("%d bytes of the allowance are gone", used)
+			t.Fatalf("%d bytes of the read budget were not released", used)
 		}
 	})
 }
@@ -318,10 +318,11 @@ func FuzzSnapshotEnvelope(f *testing.F) {
 		r := bytes.NewReader(b)
 		m, n, err := readEnvelope(r, a)
 		if err == nil && (m == nil || n != len(b)-r.Len()) {
-			t.Fatalf("%v, %d bytes of %d, %d left", m, n, len(b), r.Len())
+			t.Fatalf("readEnvelope = %v, %d on %d bytes with %d left; want a message and the bytes consumed",
+				m, n, len(b), r.Len())
 		}
 		if used := a.used.Load(); used != 0 {
-			t.Fatalf("%d bytes of the allowance are gone", used)
+			t.Fatalf("%d bytes of the read budget were not released", used)
 		}
 	})
 }
@@ -346,14 +347,14 @@ func FuzzPost(f *testing.F) {
 		got, err := readAll(bytes.NewReader(b), length, &tr.reading, &taken)
 		tr.reading.give(taken)
 		if err != nil || !bytes.Equal(got, b) {
-			t.Fatalf("read %d bytes of %d: %v", len(got), len(b), err)
+			t.Fatalf("readAll returned %d bytes, want the %d input bytes (error: %v)", len(got), len(b), err)
 		}
 		m := new(pb.Message)
 		if proto.Unmarshal(got, m) != nil {
 			return
 		}
 		if tr.check(m) == nil && (m.GetTo() != 2 || m.GetType() == pb.MsgSnap || m.GetType() == pb.MsgHup) {
-			t.Fatalf("%v was let through", m)
+			t.Fatalf("check(%v) = nil, want an error", m)
 		}
 	})
 }

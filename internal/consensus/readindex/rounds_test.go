@@ -47,14 +47,14 @@ func TestReadRounds(t *testing.T) {
 	q := newRounds(a)
 	first := q.Join()
 	if !slices.Equal(a.asked, []uint64{1}) {
-		t.Fatalf("asked %v", a.asked)
+		t.Fatalf("requested rounds = %v, want [1]", a.asked)
 	}
 	late, later := q.Join(), q.Join()
 	if late == first || late != later {
 		t.Fatal("late reads must share a round of their own")
 	}
 	if len(a.asked) != 1 {
-		t.Fatal("two rounds are active")
+		t.Fatalf("requested rounds = %v, want only one", a.asked)
 	}
 	q.Deliver(1, 10)
 	if !finished(first) || first.err != nil {
@@ -64,7 +64,7 @@ func TestReadRounds(t *testing.T) {
 		t.Fatal("a late read was served with an older index")
 	}
 	if !slices.Equal(a.asked, []uint64{1, 2}) {
-		t.Fatalf("asked %v", a.asked)
+		t.Fatalf("requested rounds = %v, want [1 2]", a.asked)
 	}
 	q.Deliver(1, 10) // a duplicate of an old response
 	if finished(late) {
@@ -76,7 +76,7 @@ func TestReadRounds(t *testing.T) {
 	}
 	q.AppliedTo(11)
 	if finished(late) {
-		t.Fatal("one entry too early")
+		t.Fatal("the late read finished before its index was applied")
 	}
 	q.AppliedTo(12)
 	if !finished(late) || late.err != nil {
@@ -117,7 +117,7 @@ func TestReadRoundsLag(t *testing.T) {
 	q.AppliedTo(30)
 	for i, r := range rounds {
 		if finished(r) != (i < 3) {
-			t.Fatalf("round %d: finished %v", i, finished(r))
+			t.Fatalf("round %d: finished = %v, want %v", i, finished(r), i < 3)
 		}
 	}
 	q.AppliedTo(1000)
@@ -139,7 +139,7 @@ func TestReadRepeat(t *testing.T) {
 	q.Repeat()
 	q.Repeat()
 	if !slices.Equal(a.asked, []uint64{1, 2, 3}) || a.slow != 1 {
-		t.Fatalf("asked %v, slow %d", a.asked, a.slow)
+		t.Fatalf("requested rounds = %v with %d slow, want [1 2 3] with 1 slow", a.asked, a.slow)
 	}
 	next := q.Join()
 	q.Deliver(2, 5)
@@ -189,7 +189,7 @@ func TestProof(t *testing.T) {
 	a := &asker{applied: 10, now: begin, term: 3}
 	q := newRounds(a)
 	if q.Confirmed(3, begin) {
-		t.Fatal("without a round")
+		t.Fatal("Confirmed = true before any round, want false")
 	}
 	r := q.Join()
 	a.now = begin.Add(time.Second)
@@ -219,22 +219,22 @@ func TestUntil(t *testing.T) {
 	a := &asker{applied: 1}
 	q := newRounds(a)
 	if !finished(q.Until(1)) {
-		t.Fatal("applied already")
+		t.Fatal("Until(1) is not finished although index 1 is applied")
 	}
 	five, r := q.Until(5), q.Join()
 	q.Deliver(1, 3)
 	four := q.Until(4)
 	q.AppliedTo(3)
 	if !finished(r) || finished(four) || finished(five) {
-		t.Fatal("wrong order")
+		t.Fatal("after AppliedTo(3), want the round finished and the waits for 4 and 5 pending")
 	}
 	q.AppliedTo(4)
 	if !finished(four) || finished(five) {
-		t.Fatal("wrong order")
+		t.Fatal("after AppliedTo(4), want the wait for 4 finished and the wait for 5 pending")
 	}
 	q.AppliedTo(9)
 	if !finished(five) {
-		t.Fatal("left behind")
+		t.Fatal("the wait for index 5 is not finished after AppliedTo(9)")
 	}
 }
 
@@ -247,7 +247,7 @@ func TestAsyncReadsFail(t *testing.T) {
 	select {
 	case <-q.Ended():
 	default:
-		t.Error("Ended has no token")
+		t.Error("the Ended channel was not signaled")
 	}
 	if got := q.TakeEnded(); len(got) != 1 || !slices.Equal(got[0].IDs, []uint64{7}) ||
 		!errors.Is(got[0].Err, errs.ErrLeaderChanged) {
@@ -266,7 +266,7 @@ func TestAskAgain(t *testing.T) {
 	r := q.Join()
 	q.AskAgain()
 	if !slices.Equal(a.asked, []uint64{1, 2}) {
-		t.Fatalf("asked %v", a.asked)
+		t.Fatalf("requested rounds = %v, want [1 2]", a.asked)
 	}
 	q.Deliver(2, 5)
 	if !finished(r) {

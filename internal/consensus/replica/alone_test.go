@@ -51,7 +51,7 @@ func TestAloneAfterPowerCut(t *testing.T) {
 			release()
 			(&cluster{t: t, nodes: []*node{n}}).tickUntil("aloneness", func() bool { return n.Alone() == want })
 			if got := n.machine.data(); !slices.Equal(got, []string{"1", "2", "3", "4", "5", "6", "7", "8"}) {
-				t.Errorf("%d with %v applied", want, got)
+				t.Errorf("with Alone() = %d, applied entries = %v, want 1 through 8", want, got)
 			}
 		})
 	}

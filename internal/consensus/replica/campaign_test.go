@@ -57,7 +57,7 @@ func TestNoEarlyCampaign(t *testing.T) {
 	f := c.others(old)[0]
 	c.setCut(f.id, true)
 	if got := absent(t, f, 100); got != 0 {
-		t.Errorf("connected, it campaigned after %d ticks", got)
+		t.Errorf("a connected follower campaigned after %d ticks, want no campaign", got)
 	}
 	f.Do(func(*raft.RawNode) { connected = false })
 	if got := absent(t, f, f.cfg.ElectionTicks); got != 0 {

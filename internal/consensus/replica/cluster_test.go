@@ -195,7 +195,7 @@ func (c *cluster) agree() {
 	for _, n := range c.nodes {
 		d := n.machine.data()
 		if !slices.Equal(d, longest[:len(d)]) {
-			c.t.Fatalf("node %d applied %v, another %v", n.id, d, longest)
+			c.t.Fatalf("node %d applied %v, want a prefix of %v", n.id, d, longest)
 		}
 	}
 }
@@ -268,12 +268,12 @@ func TestPartition(t *testing.T) {
 		rest := c.others(old)
 		l := c.leader()
 		if l == old {
-			t.Fatal("no new leader")
+			t.Fatal("the old leader still leads, want a new leader")
 		}
 		c.proposeUntil(l, "meanwhile", rest...)
 		c.tickUntil("the old leader to step down", func() bool { return !old.State().IsLeader })
 		if old.hasApplied("cut off 0") {
-			t.Fatal("applied without a quorum")
+			t.Fatal("the old leader applied an entry without a quorum")
 		}
 		c.setCut(old.id, false)
 		c.proposeUntil(c.leader(), "healed", c.nodes...)

@@ -204,7 +204,8 @@ func (m *memMachine) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfS
 		}
 		m.mu.Lock()
 		if n := len(m.applied); n > 0 && e.GetIndex() != m.applied[n-1].GetIndex()+1 {
-			m.t.Errorf("entry %d applied after %d", e.GetIndex(), m.applied[n-1].GetIndex())
+			m.t.Errorf("entry %d was applied after entry %d, want consecutive indexes",
+				e.GetIndex(), m.applied[n-1].GetIndex())
 		}
 		m.applied = append(m.applied, e)
 		if cs != nil {

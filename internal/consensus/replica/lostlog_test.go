@@ -42,7 +42,7 @@ func TestDiskPutBack(t *testing.T) {
 	}
 	c.proposeUntil(l, "without it", c.others(f)...)
 	if f.hasApplied("without it") {
-		t.Error("it continues")
+		t.Error("the follower applied a new entry despite its lost log")
 	}
 }
 

@@ -71,20 +71,20 @@ func TestLearner(t *testing.T) {
 	l, joiner := c.leader(), c.nodes[3]
 	c.proposeUntil(l, "before", c.nodes[:3]...)
 	if st := joiner.State(); st.Term != 0 || st.Leader != 0 {
-		t.Fatalf("the joiner knows %+v", st)
+		t.Fatalf("state of the joining member = %+v, want no term and no leader", st)
 	}
 	c.change(pb.ConfChangeAddLearnerNode, 4, c.nodes...)
 	c.proposeUntil(l, "to a learner", c.nodes...)
 	p, ok := l.Progress(t.Context())
 	if m := p.Members[4]; !ok || !m.Learner || !m.RecentActive || m.Match == 0 || p.Term != l.State().Term ||
 		len(p.Members) != 4 {
-		t.Errorf("progress %+v", p)
+		t.Errorf("Progress() = %+v, want the current term and 4 members, with 4 an active learner", p)
 	}
 	c.change(pb.ConfChangeAddNode, 4, c.nodes...)
 	c.proposeUntil(joiner, "from a voter", c.nodes...)
 	p, _ = l.Progress(t.Context())
 	if p.Members[4].Learner {
-		t.Error("it is still a learner")
+		t.Error("member 4 is still a learner after its promotion")
 	}
 	if _, ok := joiner.Progress(t.Context()); ok {
 		t.Error("a follower reports progress")
@@ -105,7 +105,7 @@ func TestJoinerWithSnapshot(t *testing.T) {
 	c.change(pb.ConfChangeAddNode, 4, c.nodes...)
 	c.proposeUntil(c.nodes[3], "from the joiner", c.nodes...)
 	if c.nodes[3].installs() == 0 {
-		t.Error("it came without a snapshot")
+		t.Error("the new member caught up without a snapshot, want one installed")
 	}
 	c.restart(c.nodes[3])
 	c.proposeUntil(c.nodes[3], "again", c.nodes...)
@@ -114,7 +114,7 @@ func TestJoinerWithSnapshot(t *testing.T) {
 
 // TestJoinerIsQuiet checks that a member with an empty configuration does not campaign.
 func TestJoinerIsQuiet(t *testing.T) {
-	n := newNode(t, 4, func(ms []*pb.Message) { t.Errorf("sent %v", ms) }, nil)
+	n := newNode(t, 4, func(ms []*pb.Message) { t.Errorf("the member sent %v, want no messages", ms) }, nil)
 	n.Start()
 	for range 100 {
 		n.clock.Advance(100 * time.Millisecond)
@@ -214,7 +214,7 @@ func TestRemovedLeaderHandsOver(t *testing.T) {
 				n.machine.untilApplied("meanwhile")
 			}
 			if next := c.others(l)[0].State().Leader; next == 0 || next == l.id {
-				t.Errorf("%d members: %s leads", members, next)
+				t.Errorf("%d members: leader = %s, want a new leader", members, next)
 			}
 			c.agree()
 		}
@@ -257,7 +257,7 @@ func TestRemoveLeader(t *testing.T) {
 		}
 		c.proposeUntil(c.leaderAmong(rest), "after", rest...)
 		if l.hasApplied("after") {
-			t.Error("the removed member continues")
+			t.Error("the removed member applied a later entry")
 		}
 		c.agree()
 	}
@@ -317,7 +317,7 @@ func TestReplayDoesNotCampaign(t *testing.T) {
 	first.machine.until("the replay", func() bool { return len(first.machine.applied) >= 3 })
 	first.settle(t)
 	if st := first.State(); st.IsLeader || uint64(st.Term) > term {
-		t.Errorf("%+v after term %d", st, term)
+		t.Errorf("State() = %+v, want a non-leader with a term of at most %d", st, term)
 	}
 }
 
@@ -339,7 +339,7 @@ func TestChangeIsNotOvertaken(t *testing.T) {
 			m.Index, m.LogTerm = proto.Uint64(2), proto.Uint64(1)
 		}
 		if !n.Receive(m) {
-			t.Fatalf("%v is refused", m)
+			t.Fatalf("Receive(%v) = false, want true", m)
 		}
 		n.settle(t)
 	}
@@ -402,7 +402,7 @@ func TestAdvanceTicks(t *testing.T) {
 	n.settle(t)
 	n.settle(t)
 	if len(sent) > 0 {
-		t.Errorf("sent %v", <-sent)
+		t.Errorf("the member sent %v, want no messages", <-sent)
 	}
 	for range 10 { // the randomized timeout is at most twice the minimum
 		n.clock.Advance(100 * time.Millisecond)
@@ -410,6 +410,6 @@ func TestAdvanceTicks(t *testing.T) {
 	}
 	n.settle(t)
 	if m := await(t, sent, "a vote request"); m.GetType() != pb.MsgPreVote {
-		t.Errorf("sent %v", m)
+		t.Errorf("the member sent %v, want a MsgPreVote", m)
 	}
 }

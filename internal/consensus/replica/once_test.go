@@ -47,12 +47,12 @@ func TestWaitingProposalsOnce(t *testing.T) {
 				got := n.machine.data()
 				for _, d := range got[1 : len(got)-1] {
 					if d[2] != '0'+next[d[0]] {
-						t.Fatalf("member %d applied %v", n.id, got)
+						t.Fatalf("member %d applied %v, want each proposal once and in order", n.id, got)
 					}
 					next[d[0]]++
 				}
 				if len(got) != 2+len(c.nodes)*each {
-					t.Fatalf("member %d applied %v", n.id, got)
+					t.Fatalf("member %d applied %v, want %d entries", n.id, got, 2+len(c.nodes)*each)
 				}
 			}
 			c.agree()

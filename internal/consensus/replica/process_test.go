@@ -22,7 +22,7 @@ func TestAloneAcrossMembership(t *testing.T) {
 	c := newClusterOf(t, 2, 1, nil)
 	n := c.nodes[0]
 	if got := c.nodes[1].Alone(); got != NotAlone {
-		t.Fatalf("one that waits to be added: %d", got)
+		t.Fatalf("Alone() of a member that is waiting to be added = %d, want NotAlone", got)
 	}
 	untilAlone := func(want VoterMode) {
 		t.Helper()
@@ -32,7 +32,7 @@ func TestAloneAcrossMembership(t *testing.T) {
 	n.machine.mu.Lock()
 	n.machine.observe = func(e *pb.Entry) {
 		if got := n.Alone(); e.GetType() == pb.EntryConfChange && got == Alone {
-			t.Errorf("%d while a configuration change is applied", got)
+			t.Errorf("Alone() = %d while a configuration change is being applied, want anything but Alone", got)
 		}
 	}
 	n.machine.mu.Unlock()
@@ -40,7 +40,7 @@ func TestAloneAcrossMembership(t *testing.T) {
 	untilAlone(OnlyVoter)
 	c.change(pb.ConfChangeAddNode, 2, n)
 	if got := n.Alone(); got != NotAlone {
-		t.Fatalf("with two voters: %d", got)
+		t.Fatalf("Alone() with two voters = %d, want NotAlone", got)
 	}
 	c.change(pb.ConfChangeRemoveNode, 2, n)
 	n.machine.mu.Lock()
@@ -49,7 +49,7 @@ func TestAloneAcrossMembership(t *testing.T) {
 	untilAlone(Alone)
 	n.Stop()
 	if got := n.Alone(); got != NotAlone {
-		t.Fatalf("after Stop: %d", got)
+		t.Fatalf("Alone() after Stop = %d, want NotAlone", got)
 	}
 }
 
@@ -116,13 +116,13 @@ func TestPostponedIsBounded(t *testing.T) {
 	for range maxPostponed + 3 {
 		if !l.Receive(&pb.Message{Type: pb.MsgProp.Enum(), From: proto.Uint64(uint64(from)), To: proto.Uint64(uint64(l.id)),
 			Entries: []*pb.Entry{{Type: pb.EntryConfChange.Enum(), Data: data}}}) {
-			t.Fatal("not received")
+			t.Fatal("Receive of a configuration change = false, want true")
 		}
 		l.settle(t)
 	}
 	mu.Lock()
 	if dropped != 2 { // one change is in the log
-		t.Errorf("%d dropped", dropped)
+		t.Errorf("%d proposals were dropped, want 2", dropped)
 	}
 	mu.Unlock()
 	close(block)
@@ -159,7 +159,7 @@ func TestManyProposers(t *testing.T) {
 	last := map[byte]string{}
 	for _, d := range n.machine.data() {
 		if d <= last[d[0]] {
-			t.Fatalf("%s after %s", d, last[d[0]])
+			t.Fatalf("%s was applied after %s, want ascending order", d, last[d[0]])
 		}
 		last[d[0]] = d
 	}

@@ -55,7 +55,7 @@ func TestReceiveRejects(t *testing.T) {
 		"short read context":    with(message(pb.MsgHeartbeatResp, 2, 1), func(m *pb.Message) { m.Context = []byte{1} }),
 	} {
 		if n.Receive(m) {
-			t.Errorf("%s is accepted", name)
+			t.Errorf("%s: Receive = true, want false", name)
 		}
 	}
 	for typ := pb.MsgHup; typ <= pb.MsgForgetLeader; typ++ { // accepted messages must not cause a panic
@@ -94,13 +94,13 @@ func TestReceiveIsBounded(t *testing.T) {
 	big, small := message(pb.MsgProp, 2, 0), message(pb.MsgProp, 2, 0)
 	big.Entries, small.Entries = []*pb.Entry{{Data: make([]byte, 1500)}}, []*pb.Entry{{}}
 	if got := flood(big); got != 2 {
-		t.Errorf("%d large ones", got)
+		t.Errorf("%d large messages were accepted, want 2", got)
 	}
 	if got := flood(small); got < 1 || got > 8 {
-		t.Errorf("%d small ones behind them", got)
+		t.Errorf("%d small messages were accepted after the large ones, want 1 to 8", got)
 	}
 	if got := flood(message(pb.MsgHeartbeat, 2, 0)); got != 10 {
-		t.Errorf("%d heartbeats", got)
+		t.Errorf("%d heartbeats were accepted, want 10", got)
 	}
 	close(gate)
 	n.settle(t)
@@ -113,10 +113,10 @@ func TestReceiveIsBounded(t *testing.T) {
 	held := make(chan int, 1)
 	n.Do(func(*raft.RawNode) { held <- len(n.forwarded.msgs) })
 	if got := await(t, held, "the held ones"); got > 10 {
-		t.Errorf("%d are held", got)
+		t.Errorf("%d forwarded messages are held, want at most 10", got)
 	}
 	if dropped.Load() == 0 {
-		t.Error("nothing was counted")
+		t.Error("no dropped messages were counted")
 	}
 	huge := message(pb.MsgProp, 2, 0)
 	huge.Entries = []*pb.Entry{{Data: make([]byte, 100000)}}
@@ -126,7 +126,7 @@ func TestReceiveIsBounded(t *testing.T) {
 	}
 	n.Stop()
 	if n.Receive(small) {
-		t.Error("received after the end")
+		t.Error("Receive after Stop = true, want false")
 	}
 }
 
@@ -151,14 +151,14 @@ func TestUnstoredIsBounded(t *testing.T) {
 	for send(3 + accepted) {
 		accepted++
 		if accepted > 100 {
-			t.Fatal("it takes everything")
+			t.Fatal("more than 100 messages were accepted, want 3")
 		}
 	}
 	if accepted != 3 {
-		t.Errorf("%d were accepted", accepted)
+		t.Errorf("%d messages were accepted, want 3", accepted)
 	}
 	if !n.Receive(message(pb.MsgHeartbeat, 2, 1)) {
-		t.Error("the heartbeat is refused")
+		t.Error("Receive of a heartbeat = false, want true")
 	}
 	resume()
 	for !send(3 + accepted) {
@@ -179,12 +179,12 @@ func TestForwardedProposalsAreHeld(t *testing.T) {
 		m := message(pb.MsgProp, 2, 0)
 		m.Term, m.Entries = nil, []*pb.Entry{{Data: fmt.Append(nil, i)}}
 		if !n.Receive(m) {
-			t.Fatal("refused")
+			t.Fatal("Receive of a proposal = false, want true")
 		}
 		n.settle(t)
 	}
 	if len(sent) > 0 {
-		t.Fatalf("sent %v", <-sent)
+		t.Fatalf("the member sent %v, want no messages", <-sent)
 	}
 	n.Receive(message(pb.MsgHeartbeat, 3, 5))
 	for i := range 3 {
@@ -193,7 +193,7 @@ func TestForwardedProposalsAreHeld(t *testing.T) {
 			m = await(t, sent, "a proposal")
 		}
 		if m.GetType() != pb.MsgProp || m.GetTo() != 3 || m.GetFrom() != 2 || string(m.Entries[0].Data) != fmt.Sprint(i) {
-			t.Errorf("sent %v", m)
+			t.Errorf("the member sent %v, want a MsgProp from 2 to 3 with data %v", m, i)
 		}
 	}
 }
@@ -227,7 +227,7 @@ func TestReadsFromDiskAreFew(t *testing.T) {
 		return len(got)
 	}
 	if got := read(1); got != 3 {
-		t.Errorf("one read gave %d entries", got)
+		t.Errorf("read(1) returned %d entries, want 3", got)
 	}
 	s.reads.reset()
 	step := func(los ...uint64) (got []int) {
@@ -256,6 +256,6 @@ func TestReadsFromDiskAreFew(t *testing.T) {
 	}
 	s.reads.reset()
 	if got := fmt.Sprint(step(10)); got != "[3]" {
-		t.Errorf("the next turn gave %s", got)
+		t.Errorf("step(10) after the reset = %s, want [3]", got)
 	}
 }

@@ -25,12 +25,12 @@ func TestAlone(t *testing.T) {
 	n.machine.untilApplied("99")
 	for i, d := range n.machine.data() {
 		if d != fmt.Sprint(i) {
-			t.Fatalf("applied %q as number %d", d, i)
+			t.Fatalf("applied %q at position %d, want the entries in order", d, i)
 		}
 	}
 	n.log.set(func(l *memLog) {
 		if len(l.ents) < 102 {
-			t.Errorf("%d entries stored", len(l.ents))
+			t.Errorf("%d entries are stored, want at least 102", len(l.ents))
 		}
 	})
 	if st := n.State(); !st.IsLeader || st.Leader != 1 || st.Term < 2 {
@@ -55,13 +55,13 @@ func TestCopiedProposal(t *testing.T) {
 	n.machine.untilApplied("proposal 199")
 	for i, d := range n.machine.data() {
 		if d != fmt.Sprintf("proposal %03d", i) {
-			t.Fatalf("applied %q as number %d", d, i)
+			t.Fatalf("applied %q at position %d, want the proposals in order", d, i)
 		}
 	}
 	n.log.set(func(l *memLog) {
 		for i, e := range l.ents[len(l.ents)-200:] {
 			if string(e.Data) != fmt.Sprintf("proposal %03d", i) {
-				t.Fatalf("%q is stored as number %d", e.Data, i)
+				t.Fatalf("stored %q at position %d, want the proposals in order", e.Data, i)
 			}
 		}
 	})
@@ -142,13 +142,13 @@ func TestHeldAndWithdrawn(t *testing.T) {
 	big := strings.Repeat("x", 90)
 	p, rejected := propose(t, n.Replica, big)
 	if err := n.Propose(&Proposal{Data: make([]byte, 20)}); !errors.Is(err, ErrBusy) {
-		t.Fatalf("beyond the bound: %v", err)
+		t.Fatalf("Propose beyond the limit = %v, want ErrBusy", err)
 	}
 	if !p.Withdraw() {
 		t.Fatal("it could not be withdrawn although there is no leader")
 	}
 	if p.Withdraw() {
-		t.Fatal("withdrawn twice")
+		t.Fatal("the second Withdraw() = true, want false")
 	}
 	n.settle(t) // a pass drops it
 	n.settle(t)
@@ -184,7 +184,7 @@ func (n *node) settle(t *testing.T) {
 		case <-n.stop:
 			return
 		case <-time.After(patience):
-			t.Fatal("no pass in time")
+			t.Fatal("timed out waiting for a pass of the Raft loop")
 		}
 	}
 }
@@ -233,7 +233,7 @@ func TestConfChanges(t *testing.T) {
 	voters := make(chan int, 1)
 	n.Do(func(rn *raft.RawNode) { voters <- len(rn.Status().Config.Voters.IDs()) })
 	if v := await(t, voters, "the voters"); v != 1 {
-		t.Fatalf("%d voters after a refused change", v)
+		t.Fatalf("got %d voters after a rejected change, want 1", v)
 	}
 	propose(t, n.Replica, "continues")
 	n.machine.untilApplied("continues")
@@ -256,7 +256,7 @@ func TestLogFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := n.machine.data(); !slices.Equal(got, []string{"before"}) {
-		t.Fatalf("applied %v", got)
+		t.Fatalf("applied entries = %v, want [before]", got)
 	}
 	n.log.set(func(l *memLog) {
 		if string(l.ents[len(l.ents)-1].Data) == "lost" {
@@ -322,7 +322,8 @@ func TestRestart(t *testing.T) {
 			m.untilApplied("after the restart")
 			first := m.applied[0].GetIndex()
 			if base.Index(first) != applied+1 {
-				t.Fatalf("applied %d, %d in memory: began with entry %d", applied, inMemory, first)
+				t.Fatalf("applied %d, %d in memory: the first entry after the restart is %d, want %d",
+					applied, inMemory, first, applied+1)
 			}
 			want := int(last - applied)
 			if got := len(m.data()) - 1; got > want || applied < 3 && got != 300 {
@@ -353,7 +354,7 @@ func TestBatchOfTwoLeaders(t *testing.T) {
 		w := logWriter{log: log, storage: newStorage(cfg)}
 		msgs := []*pb.Message{{Entries: []*pb.Entry{entry(1, 1), entry(2, 1), entry(3, 1)}}, {Entries: c.second}}
 		if err := w.store(msgs, false); err != nil {
-			t.Fatalf("%s: %v", c.want, err)
+			t.Fatalf("case %s: store failed: %v", c.want, err)
 		}
 		for name, ents := range map[string][]*pb.Entry{"log": log.ents, "cache": w.storage.cached} {
 			var got []string
@@ -380,11 +381,11 @@ func TestStorage(t *testing.T) {
 		s.Append(ents[i : i+10])
 	}
 	if n := len(s.cached); n == 0 || n > 40 || s.bytes > 3000 {
-		t.Fatalf("%d entries, %d bytes cached", n, s.bytes)
+		t.Fatalf("the cache holds %d entries and %d bytes, want 1 to 40 entries and at most 3000 bytes", n, s.bytes)
 	}
 	for i := uint64(1); i <= 100; i++ {
 		if term, err := s.Term(i); err != nil || term != 1+i/30 {
-			t.Fatalf("term of %d: %d, %v", i, term, err)
+			t.Fatalf("Term(%d) = %d, %v; want %d, nil", i, term, err, 1+i/30)
 		}
 		got, err := s.Entries(i, min(i+20, 101), 1<<20)
 		want := min(20, 101-i)
@@ -392,10 +393,10 @@ func TestStorage(t *testing.T) {
 			want = min(want, cached-i) // a read from disk ends where the cache begins
 		}
 		if err != nil || len(got) != int(want) || got[0].GetIndex() != i {
-			t.Fatalf("entries from %d: %d, %v", i, len(got), err)
+			t.Fatalf("reading from index %d returned %d entries, %v; want %d starting there", i, len(got), err, want)
 		}
 		if one, err := s.Entries(i, 101, 0); err != nil || len(one) == 0 || one[0].GetIndex() != i {
-			t.Fatalf("at least one from %d: %v", i, err)
+			t.Fatalf("Entries(%d, 101, 0) returned error %v, want at least the first entry", i, err)
 		}
 	}
 	if _, err := s.Term(101); !errors.Is(err, raft.ErrUnavailable) {
@@ -408,7 +409,7 @@ func TestStorage(t *testing.T) {
 		must(t, s.Compact(first))
 	}
 	if f, _ := s.FirstIndex(); f != 95 {
-		t.Fatalf("first %d", f)
+		t.Fatalf("FirstIndex() = %d, want 95", f)
 	}
 	if term, err := s.Term(94); err != nil || term != 1+94/30 {
 		t.Fatalf("the entry before the first still has a term: %d, %v", term, err)

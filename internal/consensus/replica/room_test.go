@@ -33,7 +33,7 @@ func TestFullLogAlone(t *testing.T) {
 	c.tickUntil("the rest", func() bool { return n.hasApplied("049") })
 	for i, d := range n.machine.data()[1:] {
 		if d != fmt.Sprintf("%03d", i) {
-			t.Fatalf("applied %q as number %d", d, i)
+			t.Fatalf("applied %q at position %d, want the entries in order", d, i)
 		}
 	}
 }
@@ -110,7 +110,7 @@ func TestFullMachine(t *testing.T) {
 	n.machine.leave(10)
 	_, rejected := propose(t, n.Replica, "more than ten bytes")
 	if err := await(t, rejected, "a refusal"); !errors.Is(err, ErrNoSpace) {
-		t.Fatalf("refused with %v", err)
+		t.Fatalf("the proposal was rejected with %v, want %v", err, ErrNoSpace)
 	}
 	propose(t, n.Replica, "small")
 	propose(t, n.Replica, "free of charge")

@@ -290,7 +290,7 @@ func TestRandom(t *testing.T) {
 			for range *simSteps {
 				s.step()
 				if t.Failed() {
-					t.Fatal(s.describe())
+					t.Fatalf("the simulation failed in this state:\n%s", s.describe())
 				}
 			}
 			s.settle()

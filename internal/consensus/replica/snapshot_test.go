@@ -86,7 +86,7 @@ func TestSnapshotToLaggingFollower(t *testing.T) {
 	}
 	c.proposeUntil(l, "after", c.nodes...)
 	if lagging.installs() != 1 {
-		t.Errorf("%d snapshots were installed", lagging.installs())
+		t.Errorf("%d snapshots were installed, want 1", lagging.installs())
 	}
 	c.agree()
 	c.proposeUntil(lagging, "from the one that caught up", c.nodes...)
@@ -127,7 +127,8 @@ func TestEntriesBehindSnapshot(t *testing.T) {
 		t.Errorf("%+v: acknowledged before it was installed", p)
 	}
 	if lagging.Applied() > l.log.before-1 && lagging.installs() == 0 {
-		t.Errorf("applied %d", lagging.Applied())
+		t.Errorf("Applied() = %d before any snapshot was installed, want less than %d",
+			lagging.Applied(), l.log.before)
 	}
 	lagging.machine.mu.Lock()
 	lagging.machine.block = nil
@@ -153,7 +154,7 @@ func TestCrashAfterInstall(t *testing.T) {
 	}
 	lagging.log.set(func(g *memLog) {
 		if g.last() >= lagging.machine.checkpoint.index() {
-			t.Errorf("the log reaches %d", g.last())
+			t.Errorf("the log ends at index %d, want it to end before the checkpoint", g.last())
 		}
 		if g.synced.GetTerm() < uint64(lagging.machine.checkpoint.term()) {
 			t.Errorf("term %d on disk, the state has %d", g.synced.GetTerm(), lagging.machine.checkpoint.term())
@@ -163,7 +164,7 @@ func TestCrashAfterInstall(t *testing.T) {
 	c.restart(lagging)
 	c.proposeUntil(l, "after", c.nodes...)
 	if n := lagging.installs(); n != 0 {
-		t.Errorf("%d more snapshots", n)
+		t.Errorf("%d more snapshots were installed, want none", n)
 	}
 	c.agree()
 }
@@ -177,7 +178,7 @@ func TestInstallFails(t *testing.T) {
 	c.setFilter(func(m *pb.Message) bool {
 		if base.MemberID(m.GetFrom()) == lagging.id && m.GetType() == pb.MsgAppResp && !m.GetReject() &&
 			m.GetIndex() >= uint64(l.log.before) {
-			t.Errorf("acknowledged %d", m.GetIndex())
+			t.Errorf("the lagging member acknowledged index %d, want less than %d", m.GetIndex(), l.log.before)
 		}
 		return true
 	})
@@ -218,7 +219,7 @@ func TestSnapshotLost(t *testing.T) {
 	c.setCut(lagging.id, false)
 	c.proposeUntil(l, "after", c.nodes...)
 	if lost < 4 || lagging.installs() != 1 {
-		t.Errorf("%d sent, %d installed", lost, lagging.installs())
+		t.Errorf("%d snapshots were sent and %d installed, want at least 4 and exactly 1", lost, lagging.installs())
 	}
 	c.agree()
 }
@@ -262,22 +263,23 @@ func TestStaleSnapshots(t *testing.T) {
 	n.settle(t)
 	n.Stop()
 	if len(n.machine.incoming) != 0 {
-		t.Errorf("%d are neither installed nor ignored", len(n.machine.incoming))
+		t.Errorf("%d incoming snapshots were neither installed nor ignored", len(n.machine.incoming))
 	}
 	var acked []uint64
 	for _, m := range responses {
 		if m.GetType() != pb.MsgAppResp || m.GetTerm() != 7 {
-			t.Errorf("sent %v", m)
+			t.Errorf("the member sent %v, want a MsgAppResp in term 7", m)
 		}
 		acked = append(acked, m.GetIndex())
 	}
 	if len(acked) == 0 || slices.Max(acked) != 12 || !slices.IsSorted(acked) {
-		t.Errorf("acknowledged %v", acked)
+		t.Errorf("acknowledged indexes = %v, want an ascending list that ends with 12", acked)
 	}
 	n.log.set(func(g *memLog) {
 		if g.hard.GetTerm() != 7 || g.synced.GetCommit() != 12 || g.before != 12 ||
 			!slices.Equal(g.snaps, []base.Index{10, 12}) {
-			t.Errorf("hard state %v, log from %d, snapshots %v", g.hard, g.before, g.snaps)
+			t.Errorf("got hard state %v, log start %d, snapshots %v; want term 7, commit 12, start 12, [10 12]",
+				g.hard, g.before, g.snaps)
 		}
 	})
 }
@@ -357,6 +359,6 @@ func TestConfChangeBeforeSnapshot(t *testing.T) {
 	n.machine.until("the installation", func() bool { return len(n.machine.installs) == 1 })
 	n.settle(t)
 	if conf := n.confState(t); !slices.Equal(conf.GetVoters(), []uint64{1, 3}) {
-		t.Fatalf("raft has the configuration %v", conf)
+		t.Fatalf("Raft's configuration = %v, want voters 1 and 3", conf)
 	}
 }

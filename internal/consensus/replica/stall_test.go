@@ -71,7 +71,8 @@ func TestLeaderWithStalledDisk(t *testing.T) {
 	}
 	stalled, over := &h.stalled[old.id], &h.over[old.id]
 	if old.State().IsLeader || stalled.Load() != over.Load()+1 {
-		t.Errorf("%+v, reported %d, over %d", old.State(), stalled.Load(), over.Load())
+		t.Errorf("state %+v, %d stalls reported, %d ended; want a non-leader with one ongoing stall",
+			old.State(), stalled.Load(), over.Load())
 	}
 	resume()
 	c.proposeUntil(c.leader(), "with it", c.nodes...)
@@ -167,7 +168,7 @@ func TestStalledFollower(t *testing.T) {
 		}
 	}
 	if campaigns.Load() > 0 {
-		t.Errorf("it campaigned, %d messages", campaigns.Load())
+		t.Errorf("the member sent %d campaign messages, want none", campaigns.Load())
 	}
 	resume()
 	c.proposeUntil(c.leaderAmong(c.others(l)), "after", c.others(l)...)
@@ -196,6 +197,6 @@ func TestLateHeartbeat(t *testing.T) {
 	l.settle(t)
 	l.settle(t)
 	if n := h.late[l.id].Load() - before; n != 2 { // one to each follower
-		t.Errorf("%d late heartbeats", n)
+		t.Errorf("%d late heartbeats were reported, want 2", n)
 	}
 }

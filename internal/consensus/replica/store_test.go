@@ -41,7 +41,7 @@ func TestHardStateIsSynced(t *testing.T) {
 			must(t, w.store(batch, false))
 			last := c.then[len(c.then)-1]
 			if got := (state{log.synced.GetTerm(), log.synced.GetVote(), log.synced.GetCommit()}); (got == last) != c.synced {
-				t.Errorf("synced are %+v, stored was %+v", got, last)
+				t.Errorf("synced state = %+v, last stored = %+v; want them equal: %v", got, last, c.synced)
 			}
 		})
 	}
@@ -67,7 +67,7 @@ func TestVoteInKnownTerm(t *testing.T) {
 			Index: proto.Uint64(c.index), LogTerm: proto.Uint64(min(c.index, 4))})
 		m := await(t, granted, fmt.Sprint("the response to ", c.from))
 		if m.GetTo() != c.from || m.GetReject() != c.rejected {
-			t.Fatalf("case %+v: got response %v", c, m)
+			t.Fatalf("case %+v: response = %v, want the recipient and rejection of the case", c, m)
 		}
 	}
 }

@@ -12,15 +12,15 @@ func TestAlarms(t *testing.T) {
 		t.Fatal("Activate does not tell new from old")
 	}
 	if got := s.List(None); !slices.Equal(got, []Alarm{b, a}) {
-		t.Fatalf("all: %v", got)
+		t.Fatalf("List(None) = %v, want %v", got, []Alarm{b, a})
 	}
 	if got := s.List(NoSpace); !slices.Equal(got, []Alarm{a}) {
-		t.Fatalf("NOSPACE: %v", got)
+		t.Fatalf("List(NoSpace) = %v, want %v", got, []Alarm{a})
 	}
 	sec := s.AppendTo(nil)
 	r := NewStore()
 	if err := r.Restore(sec); err != nil || !slices.Equal(r.List(None), s.List(None)) {
-		t.Fatalf("restored %v, %v", r.List(None), err)
+		t.Fatalf("Restore produced %v, %v; want %v, nil", r.List(None), err, s.List(None))
 	}
 	for n := range len(sec) {
 		if err := NewStore().Restore(sec[:n]); err == nil {

@@ -100,10 +100,10 @@ func TestChecksDoNotAllocate(t *testing.T) {
 	kr := base.KeyRange{Key: []byte("app/1"), End: []byte("app/2")}
 	if n := testing.AllocsPerRun(100, func() {
 		if who.CheckRead(kr) != nil || who.CheckStill(s) != nil {
-			t.Fatal("denied")
+			t.Fatal("the permission check failed, want success")
 		}
 	}); n > 0 {
-		t.Errorf("%v allocations for a check", n)
+		t.Errorf("a permission check allocates %v times, want 0", n)
 	}
 }
 
@@ -116,7 +116,7 @@ func BenchmarkCheckRead(b *testing.B) {
 	kr := base.KeyRange{Key: []byte("k0500")}
 	for b.Loop() {
 		if who.CheckRead(kr) != nil {
-			b.Fatal("denied")
+			b.Fatal("CheckRead failed, want success")
 		}
 	}
 }
@@ -143,7 +143,7 @@ func TestInvertedRangesShareTheTree(t *testing.T) {
 	who := v.For(&Identity{Name: "eve", Revision: v.Revision()})
 	kr := base.KeyRange{Key: []byte("k0100"), End: []byte("k0100")}
 	if n := testing.AllocsPerRun(10, func() { must(t, who.CheckRead(kr)) }); n > 10 {
-		t.Errorf("%v allocations for a check", n)
+		t.Errorf("CheckRead allocates %v times, want at most 10", n)
 	}
 }
 
@@ -157,7 +157,7 @@ func TestUsersShareRights(t *testing.T) {
 		f()
 		runtime.ReadMemStats(&after)
 		if got := after.TotalAlloc - before.TotalAlloc; got > n*2048 {
-			t.Errorf("%s: %d bytes allocated", what, got)
+			t.Errorf("%s: allocated %d bytes, want at most %d", what, got, n*2048)
 		}
 	}
 	each := func(f func(name string)) {
@@ -211,6 +211,6 @@ func TestInvertedRangeVisitsOneInterval(t *testing.T) {
 	}
 	tree := &countedTree{IntervalTree: treeOf(granted, authpb.Permission_READ)}
 	if !coverNothing(tree, base.KeyRange{Key: []byte("c"), End: []byte("b")}) || tree.visited != 1 {
-		t.Errorf("denied, or %d intervals visited", tree.visited)
+		t.Errorf("coverNothing visited %d intervals, want it to return true after 1", tree.visited)
 	}
 }

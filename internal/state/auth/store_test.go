@@ -58,7 +58,7 @@ func TestViewsStay(t *testing.T) {
 	must(t, eve.CheckRead(app))
 	must(t, eve.CheckWrite(base.KeyRange{Key: []byte("log")}))
 	if err := eve.CheckRead(base.KeyRange{Key: []byte("log")}); !errors.Is(err, errs.ErrPermissionDenied) {
-		t.Errorf("a newer permission counts: %v", err)
+		t.Errorf("CheckRead with a permission granted later = %v, want ErrPermissionDenied", err)
 	}
 	if roles, err := old.RolesOf("eve"); err != nil || len(roles) != 2 {
 		t.Errorf("RolesOf(eve) in the old view = %v, %v; want two roles", roles, err)
@@ -74,7 +74,7 @@ func TestViewsStay(t *testing.T) {
 		err,
 		errs.ErrPermissionDenied,
 	) {
-		t.Errorf("a deleted user: %v", err)
+		t.Errorf("check for a deleted user = %v, want ErrPermissionDenied", err)
 	}
 }
 
@@ -89,11 +89,12 @@ func TestSection(t *testing.T) {
 	again, err := got.AppendTo(nil)
 	must(t, err)
 	if string(again) != string(section) {
-		t.Errorf("another section: %q, was %q", again, section)
+		t.Errorf("AppendTo after Restore = %q, want %q", again, section)
 	}
 	v := got.View()
 	if !v.Enabled() || v.Revision() != s.View().Revision() {
-		t.Errorf("enabled %v, revision %d", v.Enabled(), v.Revision())
+		t.Errorf("restored view: enabled = %v, revision = %d; want true, %d",
+			v.Enabled(), v.Revision(), s.View().Revision())
 	}
 	must(t, v.For(&Identity{Name: "eve", Revision: v.Revision()}).CheckRead(base.KeyRange{Key: []byte("app/1")}))
 
@@ -105,23 +106,23 @@ func TestSection(t *testing.T) {
 			var u authpb.User
 			must(t, proto.Unmarshal(e.Value, &u))
 			if string(u.Name) != string(e.Key) || u.Options == nil {
-				t.Errorf("stored under %q: %v", e.Key, &u)
+				t.Errorf("user stored under %q = %v, want the same name and non-nil options", e.Key, &u)
 			}
 			users = append(users, string(e.Key))
 		}
 	}
 	if len(users) != 2 || users[0] != "eve" {
-		t.Errorf("users %v", users)
+		t.Errorf("users = %v, want two, starting with eve", users)
 	}
 
 	must(t, got.Restore(nil))
 	if v := got.View(); v.Enabled() || v.Revision() != 1 || len(v.Users()) > 0 {
-		t.Errorf("restored from nothing: %+v", v)
+		t.Errorf("view after Restore(nil) = %+v, want auth disabled, revision 1 and no users", v)
 	}
 	for i := 1; i < len(section); i++ {
 		if err := NewStore().Restore(section[:i]); err == nil {
 			if cut, _ := Entries(section[:i]); len(cut) >= len(entries) {
-				t.Fatalf("cut at %d of %d: restored", i, len(section))
+				t.Fatalf("Restore accepted a section truncated to %d of %d bytes", i, len(section))
 			}
 		}
 	}
@@ -171,14 +172,14 @@ func TestPasswords(t *testing.T) {
 	}
 	s.Disable()
 	if err := s.View().CheckPassword("eve", "secret"); !errors.Is(err, errs.ErrAuthNotEnabled) {
-		t.Errorf("while it is off: %v", err)
+		t.Errorf("CheckPassword with auth disabled = %v, want ErrAuthNotEnabled", err)
 	}
 	if _, err := HashPassword(string(make([]byte, 73)), 4); !errors.Is(err, errs.ErrPasswordTooLong) {
-		t.Errorf("73 bytes: %v", err)
+		t.Errorf("HashPassword of 73 bytes: error = %v, want ErrPasswordTooLong", err)
 	}
 	for wish, want := range map[uint]int{4: 4, 31: 31, 3: 10, 32: 10} {
 		if cost, ok := Cost(wish); cost != want || ok != (int(wish) == want) {
-			t.Errorf("cost %d becomes %d, %v", wish, cost, ok)
+			t.Errorf("Cost(%d) = %d, %v; want %d, %v", wish, cost, ok, want, int(wish) == want)
 		}
 	}
 }

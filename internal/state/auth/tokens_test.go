@@ -71,7 +71,7 @@ func TestTokenOptions(t *testing.T) {
 		_, err := NewTokens(TokenConfig{Kind: row.kind, Read: f.read, Now: time.Now})
 		if (err == nil) != (row.want == nil) || errors.Is(row.want, errOptions) && !errors.Is(err, errOptions) ||
 			errors.Is(row.want, errNoKey) && !errors.Is(err, errNoKey) {
-			t.Errorf("%q: %v, want %v", row.kind, err, row.want)
+			t.Errorf("NewTokens(%q) error = %v, want %v", row.kind, err, row.want)
 		}
 	}
 	other := keys(t)
@@ -85,7 +85,7 @@ func TestTokenOptions(t *testing.T) {
 			err,
 			errKeyMismatch,
 		) {
-			t.Errorf("%s of different pairs: %v", kind, err)
+			t.Errorf("%s keys from different pairs: error = %v, want errKeyMismatch", kind, err)
 		}
 	}
 }
@@ -111,11 +111,11 @@ func TestSignedTokens(t *testing.T) {
 			}
 		}
 		if _, ok := checks.Identify(token[:len(token)-4]+"AAAA", 99); ok {
-			t.Errorf("%s: a changed signature is right", row.checks)
+			t.Errorf("%s: Identify accepted a token with a modified signature", row.checks)
 		}
 		if strings.Contains(row.checks, "pub-key") {
 			if _, err := checks.Token(Login{User: "eve"}); !errors.Is(err, errs.ErrVerifyOnlyKey) {
-				t.Errorf("%s signs: %v", row.checks, err)
+				t.Errorf("%s: Token error = %v, want ErrVerifyOnlyKey", row.checks, err)
 			}
 		}
 		c.Advance(10*time.Minute + time.Second)
@@ -123,13 +123,13 @@ func TestSignedTokens(t *testing.T) {
 			t.Errorf("%s: a token that was used never expires", row.checks)
 		}
 		if _, ok := tokens(row.checks).Identify(token, 99); ok {
-			t.Errorf("%s: it never expires", row.checks)
+			t.Errorf("%s: Identify accepted an expired token", row.checks)
 		}
 	}
 	token, err := tokens("RS256,priv-key=rsa").Token(Login{User: "eve"})
 	must(t, err)
 	if _, ok := tokens("RS512,pub-key=rsa.pub").Identify(token, 1); ok {
-		t.Error("another method is taken")
+		t.Error("Identify accepted a token signed with another method")
 	}
 }
 
@@ -142,7 +142,7 @@ func TestSimpleTokens(t *testing.T) {
 		word, err := tk.Word()
 		must(t, err)
 		if len(word) != 16 || strings.Trim(word, letters) != "" {
-			t.Fatalf("word %q", word)
+			t.Fatalf("Word() = %q, want 16 letters", word)
 		}
 		l := Login{User: user, Word: word, Index: index}
 		tk.Note(l)
@@ -195,10 +195,10 @@ func TestTicketsAreBounded(t *testing.T) {
 	for _, token := range []string{"a", "b", "c", "d"} {
 		k.add(ticket{token: token})
 		if _, ok := k.find("a", 0); !ok {
-			t.Errorf("a is gone with %s", token)
+			t.Errorf("token a is missing after adding %s", token)
 		}
 	}
 	if _, ok := k.find("b", 0); ok || len(k.byToken) != 3 {
-		t.Errorf("b is there, or %d are", len(k.byToken))
+		t.Errorf("the cache holds %d tokens, want 3, without b", len(k.byToken))
 	}
 }

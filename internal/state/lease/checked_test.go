@@ -22,7 +22,7 @@ func TestAllKeysChecksOnce(t *testing.T) {
 	}
 	for i := range keys {
 		if !all("ann") || !all("bob") {
-			t.Fatal("the request is permitted")
+			t.Fatal("the key check failed, want the request to be permitted")
 		}
 		s.Move(fmt.Appendf(nil, "%d", i), 0, 1)
 	}
@@ -33,7 +33,7 @@ func TestAllKeysChecksOnce(t *testing.T) {
 		s.AllKeys(1, "eve", func(k string) bool { checked++; return k != "2000" })
 	}
 	if checked > 2*keys+keys+100 {
-		t.Errorf("checked %d times", checked)
+		t.Errorf("AllKeys checked %d keys, want at most %d", checked, 3*keys+100)
 	}
 }
 

@@ -16,7 +16,7 @@ func TestKeySet(t *testing.T) {
 	change := func(key string, add bool) {
 		t.Helper()
 		if s.has(key) != want[key] {
-			t.Fatalf("has(%q) is %v", key, !want[key])
+			t.Fatalf("has(%q) = %v, want %v", key, !want[key], want[key])
 		}
 		if add {
 			s.add(key)

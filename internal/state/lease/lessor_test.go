@@ -60,25 +60,25 @@ func TestExpiry(t *testing.T) {
 	l.Granted(Info{ID: 1, TTL: 10})
 	clk.Advance(10*time.Second - 1)
 	if got := l.Due(10); got != nil {
-		t.Fatalf("due a nanosecond early: %v", got)
+		t.Fatalf("Due a nanosecond before expiry = %v, want none", got)
 	}
 	clk.Advance(1)
 	if got := l.Due(10); !reflect.DeepEqual(got, []base.LeaseID{1}) {
-		t.Fatalf("due %v", got)
+		t.Fatalf("Due at expiry = %v, want [1]", got)
 	}
 	if got := l.Due(10); got != nil {
-		t.Fatalf("handed out twice: %v", got)
+		t.Fatalf("second call to Due = %v, want none", got)
 	}
 	r, err := l.Renew(1)
 	if err != nil || !r.Expired || r.TTL != 10 {
-		t.Fatalf("renewing one that is over: %+v, %v", r, err)
+		t.Fatalf("Renew of an expired lease = %+v, %v; want Expired with TTL 10", r, err)
 	}
 	if remaining(t, l, 1) > 0 {
 		t.Fatal("the refused renewal prolonged it")
 	}
 	clk.Advance(RevokeRetry - 1)
 	if got := l.Due(10); got != nil {
-		t.Fatalf("tried again too early: %v", got)
+		t.Fatalf("Due before the retry interval = %v, want none", got)
 	}
 	clk.Advance(1)
 	if got := l.Due(10); len(got) != 1 {
@@ -88,7 +88,7 @@ func TestExpiry(t *testing.T) {
 	l.Revoked(1) // revoking a second time is harmless
 	clk.Advance(time.Hour)
 	if got := l.Due(10); got != nil {
-		t.Fatalf("revoked, still due: %v", got)
+		t.Fatalf("Due after revocation = %v, want none", got)
 	}
 	if _, err := l.Renew(1); !errors.Is(err, errs.ErrLeaseNotFound) {
 		t.Fatal(err)
@@ -103,7 +103,7 @@ func TestRenew(t *testing.T) {
 		t.Fatalf("Renew = %+v, %v; want a TTL of 10", r, err)
 	}
 	if got := remaining(t, l, 1); got != 10*time.Second {
-		t.Fatalf("renewed to %v", got)
+		t.Fatalf("remaining time after renewal = %v, want 10s", got)
 	}
 	if got := l.Due(10); !reflect.DeepEqual(got, []base.LeaseID{2}) {
 		t.Fatalf("the lease with 3 s left was not due after 9: %v", got)
@@ -115,7 +115,7 @@ func TestRenew(t *testing.T) {
 	}
 	l.Checkpointed(3, 0)
 	if r, err := l.Renew(3); err != nil || r.Clear {
-		t.Fatalf("cleared already: %+v, %v", r, err)
+		t.Fatalf("Renew(3) after a clearing checkpoint = %+v, %v; want Clear to be false", r, err)
 	}
 }
 
@@ -146,16 +146,16 @@ func TestResume(t *testing.T) {
 	clk.Advance(time.Hour)
 	l.Resume([]Info{{ID: 1, TTL: 10}, {ID: 2, TTL: 100, Remaining: 7}}, 1500*time.Millisecond)
 	if got := remaining(t, l, 1); got != 11500*time.Millisecond {
-		t.Errorf("full TTL: %v left", got)
+		t.Errorf("remaining time without a checkpoint = %v, want 11.5s", got)
 	}
 	if got := remaining(t, l, 2); got != 8500*time.Millisecond {
-		t.Errorf("from a checkpoint: %v left", got)
+		t.Errorf("remaining time from a checkpoint = %v, want 8.5s", got)
 	}
 	if _, err := l.Remaining(9); !errors.Is(err, errs.ErrLeaseNotFound) {
-		t.Errorf("a lease of an earlier term: %v", err)
+		t.Errorf("Remaining for a lease of an earlier term: error = %v, want ErrLeaseNotFound", err)
 	}
 	if got := l.ByRemaining(); !reflect.DeepEqual(got, []base.LeaseID{2, 1}) {
-		t.Errorf("order %v", got)
+		t.Errorf("ByRemaining() = %v, want [2 1]", got)
 	}
 }
 
@@ -166,13 +166,13 @@ func TestLongestLease(t *testing.T) {
 	l.Granted(Info{ID: 2, TTL: MaxTTL})
 	clk.Advance(time.Hour)
 	if got := l.Due(10); got != nil {
-		t.Fatalf("due after an hour: %v", got)
+		t.Fatalf("Due after an hour = %v, want none", got)
 	}
 	if r, err := l.Renew(1); err != nil || r.Expired {
 		t.Fatalf("Renew = %+v, %v; want a lease that has not expired", r, err)
 	}
 	if d := remaining(t, l, 2); d <= 0 {
-		t.Fatalf("%v left", d)
+		t.Fatalf("remaining time of lease 2 = %v, want more than 0", d)
 	}
 }
 
@@ -205,14 +205,14 @@ func TestSpread(t *testing.T) {
 					t.Fatalf("lease %d runs out %v early", in.ID, -late)
 				}
 				if late > c.extra {
-					t.Fatalf("lease %d is %v late", in.ID, late)
+					t.Fatalf("lease %d expires %v late, want at most %v", in.ID, late, c.extra)
 				}
 				perSecond[int64(remaining(t, l, in.ID)/time.Second)]++
 			}
 			if c.n >= spreadFrom {
 				for s, n := range perSecond {
 					if n > spreadPerSecond {
-						t.Errorf("%d leases run out in second %d", n, s)
+						t.Errorf("%d leases expire in second %d, want at most %d", n, s, spreadPerSecond)
 					}
 				}
 			}
@@ -223,14 +223,14 @@ func TestSpread(t *testing.T) {
 				l.Checkpoints(c.n)
 				for _, id := range l.Due(c.n) {
 					if seen[id] {
-						t.Fatalf("lease %d twice", id)
+						t.Fatalf("Due returned lease %d twice", id)
 					}
 					seen[id] = true
 					l.Revoked(id)
 				}
 			}
 			if len(seen) != c.n {
-				t.Fatalf("%d of %d leases ran out", len(seen), c.n)
+				t.Fatalf("%d leases expired, want %d", len(seen), c.n)
 			}
 		})
 	}
@@ -246,7 +246,7 @@ func TestDueIsBounded(t *testing.T) {
 	clk.Advance(time.Minute)
 	first := l.Due(4)
 	if !reflect.DeepEqual(first, []base.LeaseID{10, 9, 8, 7}) {
-		t.Fatalf("not the oldest first: %v", first)
+		t.Fatalf("Due(4) = %v, want the oldest first: [10 9 8 7]", first)
 	}
 	rest := append(l.Due(4), l.Due(4)...)
 	if !reflect.DeepEqual(rest, []base.LeaseID{6, 5, 4, 3, 2, 1}) {
@@ -310,7 +310,8 @@ func TestManyLeasesAgainstModel(t *testing.T) {
 				case !known && !errors.Is(err, errs.ErrLeaseNotFound):
 					t.Fatalf("seed %d step %d: renewed an unknown lease: %v", seed, step, err)
 				case known && (err != nil || r.Expired != !clk.Now().Before(ends[id])):
-					t.Fatalf("seed %d step %d: %+v, %v", seed, step, r, err)
+					t.Fatalf("seed %d step %d: Renew = %+v, %v; want no error, and Expired only from the deadline on",
+						seed, step, r, err)
 				case known && !r.Expired:
 					ends[id] = clk.Now().Add(seconds(ttls[id]))
 				}
@@ -367,7 +368,7 @@ func BenchmarkDue100k(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if l.Due(500) != nil || l.Checkpoints(1000) != nil {
-			b.Fatal("something is due")
+			b.Fatal("Due or Checkpoints returned leases, want none")
 		}
 	}
 }
@@ -383,7 +384,7 @@ func TestRenewDoesNotAllocate(t *testing.T) {
 		}
 		l.Due(500)
 	}); n != 0 {
-		t.Fatalf("%v allocations", n)
+		t.Fatalf("got %v allocations, want 0", n)
 	}
 }
 

@@ -53,7 +53,7 @@ func TestMoveAttachesAndDetaches(t *testing.T) {
 	keys := func(id base.LeaseID) []string {
 		k, ok := s.Keys(id)
 		if !ok {
-			t.Fatalf("lease %d is gone", id)
+			t.Fatalf("Keys(%d) did not find the lease", id)
 		}
 		return k
 	}
@@ -69,10 +69,10 @@ func TestMoveAttachesAndDetaches(t *testing.T) {
 	s.Move([]byte("x"), 9, 3)    // from a lease that no longer exists
 	s.Move([]byte("\xff"), 1, 9) // to a lease that does not exist
 	if got := keys(1); !reflect.DeepEqual(got, []string{"a", "a\x00"}) {
-		t.Fatalf("lease 1 holds %q", got)
+		t.Fatalf("keys of lease 1 = %q, want a with and without a trailing zero byte", got)
 	}
 	if !reflect.DeepEqual(keys(2), []string{"b"}) || !reflect.DeepEqual(keys(3), []string{"x"}) {
-		t.Fatalf("lease 2 holds %q, lease 3 %q", keys(2), keys(3))
+		t.Fatalf("keys of leases 2 and 3 = %q and %q, want b and x", keys(2), keys(3))
 	}
 	s.Move([]byte("b"), 2, 1)
 	if err := s.Revoke(2); err != nil {
@@ -107,7 +107,7 @@ func TestRevoke(t *testing.T) {
 	}
 	select {
 	case <-gone:
-		t.Fatal("gone too early")
+		t.Fatal("the channel was closed before the lease was revoked")
 	default:
 	}
 	if err := s.Revoke(1); err != nil {
@@ -115,7 +115,7 @@ func TestRevoke(t *testing.T) {
 	}
 	<-gone
 	if err := s.Revoke(1); !errors.Is(err, errs.ErrLeaseNotFound) {
-		t.Fatalf("second revoke: %v", err)
+		t.Fatalf("second Revoke(1) = %v, want ErrLeaseNotFound", err)
 	}
 	if _, ok := s.Gone(1); ok {
 		t.Fatal("a revoked lease is still there")
@@ -139,7 +139,7 @@ func TestCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	if in.Left() != 100 {
-		t.Fatalf("left %d of a fresh lease", in.Left())
+		t.Fatalf("Left() of a new lease = %d, want 100", in.Left())
 	}
 	s.Checkpoint(1, 40)
 	s.Checkpoint(2, 40) // an unknown lease is ignored
@@ -148,7 +148,7 @@ func TestCheckpoint(t *testing.T) {
 	}
 	s.Checkpoint(1, -7)
 	if in, _ := s.Lookup(1); in.Remaining != 0 || in.Left() != 100 {
-		t.Fatalf("a negative remaining TTL is none: %+v", in)
+		t.Fatalf("lease after a negative checkpoint = %+v, want Remaining 0 and Left() 100", in)
 	}
 	if s.Len() != 1 {
 		t.Fatal("checkpointing an unknown lease made one")
@@ -200,7 +200,7 @@ func TestRestoreCut(t *testing.T) {
 		s := sample(t, 2, 3)
 		before := s.All()
 		if err := s.Restore(enc[:cut]); err == nil {
-			t.Fatalf("cut at %d of %d was accepted", cut, len(enc))
+			t.Fatalf("Restore accepted a section truncated to %d of %d bytes", cut, len(enc))
 		}
 		if !slices.Equal(s.All(), before) {
 			t.Fatalf("a refused section changed the store")
@@ -228,7 +228,7 @@ func FuzzRestore(f *testing.F) {
 			t.Fatalf("what was read is not written readably: %v", err)
 		}
 		if !slices.Equal(again.All(), s.All()) {
-			t.Fatalf("%v became %v", s.All(), again.All())
+			t.Fatalf("round trip of %v = %v, want it unchanged", s.All(), again.All())
 		}
 	})
 }
@@ -266,7 +266,7 @@ func TestReplace(t *testing.T) {
 		t.Errorf("Keys(3) = %q, %v; want one key", keys, ok)
 	}
 	if in, _ := s.Lookup(3); in.TTL != 2 {
-		t.Errorf("%+v: the rules changed", in)
+		t.Errorf("Lookup(3) = %+v, want TTL 2", in)
 	}
 	if err := s.Revoke(2); err != nil {
 		t.Fatal(err)

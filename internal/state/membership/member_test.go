@@ -88,14 +88,14 @@ func TestConfChangeRules(t *testing.T) {
 		cc := change(t, st.typ, st.ch)
 		ch, err := s.Validate(cc)
 		if !errors.Is(err, st.want) || (err == nil) != (st.want == nil) {
-			t.Fatalf("%s: %v, want %v", st.name, err, st.want)
+			t.Fatalf("%s: Validate error = %v, want %v", st.name, err, st.want)
 		}
 		if err == nil {
 			s.Apply(st.typ, ch)
 		}
 	}
 	if got := s.ConfState().Voters; !slices.Equal(got, []uint64{1}) {
-		t.Fatalf("voters %v", got)
+		t.Fatalf("voters = %v, want [1]", got)
 	}
 
 	sec, err := s.AppendTo(nil)
@@ -122,7 +122,7 @@ func TestContextJSON(t *testing.T) {
 	} {
 		got, err := json.Marshal(ch)
 		if err != nil || string(got) != want {
-			t.Errorf("%s, want %s (%v)", got, want, err)
+			t.Errorf("json.Marshal = %s, want %s (error: %v)", got, want, err)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func TestMalformedContextIsAnError(t *testing.T) {
 		if _, err := s.Validate(
 			&pb.ConfChange{Type: pb.ConfChangeAddNode.Enum(), NodeId: &id, Context: []byte(ctx)},
 		); err == nil {
-			t.Errorf("context %q was accepted", ctx)
+			t.Errorf("Validate with context %q succeeded, want an error", ctx)
 		}
 	}
 }
@@ -152,10 +152,11 @@ func TestFollow(t *testing.T) {
 		}
 		if got := s.ConfState(); !slices.Equal(got.Voters, conf.Voters) || !slices.Equal(got.Learners, conf.Learners) ||
 			!s.IsRemoved(4) {
-			t.Errorf("%v, removed %v", got, s.Removed())
+			t.Errorf("ConfState() = %v with %v removed, want voters %v, learners %v and 4 removed",
+				got, s.Removed(), conf.Voters, conf.Learners)
 		}
 	}
 	if err := s.Follow(&pb.ConfState{Voters: []uint64{1, 5}}, zap.NewNop()); err == nil || len(s.All()) != 3 {
-		t.Errorf("a member that nothing is known of: %v, %v", err, s.All())
+		t.Errorf("Follow with an unknown member = %v, leaving %v; want an error and 3 members", err, s.All())
 	}
 }

@@ -80,7 +80,7 @@ func BenchmarkDeleteRange(b *testing.B) {
 		tx.End()
 		m.Publish()
 		if err != nil || gone != 300_000 {
-			b.Fatal(gone, err)
+			b.Fatalf("deleted %d keys, error %v; want 300000, nil", gone, err)
 		}
 		b.StopTimer()
 		m.close()
@@ -115,7 +115,7 @@ func BenchmarkRange(b *testing.B) {
 			for b.Loop() {
 				res, err := v.Range(context.Background(), bench.o)
 				if err != nil || res.Count == 0 {
-					b.Fatal(res.Count, err)
+					b.Fatalf("Range counted %d keys, error %v; want at least one key", res.Count, err)
 				}
 			}
 		})
@@ -193,6 +193,6 @@ func BenchmarkDigest(b *testing.B) {
 		sum += digestOf(&m, kv)
 	}
 	if sum == 0 {
-		b.Error("no digest")
+		b.Error("the sum of the digests is 0, want nonzero")
 	}
 }

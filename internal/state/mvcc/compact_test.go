@@ -47,7 +47,7 @@ func TestViewSurvivesCompaction(t *testing.T) {
 	m.put("b", "x")
 	m.compact(m.Revision())
 	if again, err := m.log.Reclaim(context.Background(), 0, nil); err != nil || !again {
-		t.Fatalf("reclaim: %v %v", again, err)
+		t.Fatalf("Reclaim = %v, %v; want true, nil", again, err)
 	}
 	m.Renew()
 	m.Publish()
@@ -63,7 +63,7 @@ func TestViewSurvivesCompaction(t *testing.T) {
 			i+1,
 		); err != nil || len(res.KVs) != 1 ||
 			show(res.KVs[0]) != want {
-			t.Fatalf("revision %d of the old view: %q %v", i+2, res.KVs, err)
+			t.Fatalf("range at revision %d of the old view = %q, %v; want %v", i+2, res.KVs, err, want)
 		}
 	}
 }
@@ -100,6 +100,7 @@ func TestCompactionsQueue(t *testing.T) {
 		}
 	}
 	if m.FinishedCompaction() != 21 || m.CompactionPending() {
-		t.Errorf("finished %d, pending %v", m.FinishedCompaction(), m.CompactionPending())
+		t.Errorf("FinishedCompaction() = %d, CompactionPending() = %v; want 21, false",
+			m.FinishedCompaction(), m.CompactionPending())
 	}
 }

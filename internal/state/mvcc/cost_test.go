@@ -28,7 +28,7 @@ func TestMemoryForEachKey(t *testing.T) {
 		got := (after.TotalAlloc - before.TotalAlloc) / keys
 		t.Logf("%s: %d bytes for each key", what, got)
 		if got > limit {
-			t.Errorf("%s: more than %d", what, limit)
+			t.Errorf("%s: allocated %d bytes per key, want at most %d", what, got, limit)
 		}
 	}
 	write := func(f func(tx *Tx) error) error {
@@ -48,7 +48,7 @@ func TestMemoryForEachKey(t *testing.T) {
 			RangeOptions{KeyRange: pods("", "z"), Limit: 1, SortTarget: TargetCreate, SortOrder: SortDescend},
 		)
 		if len(res.KVs) != 1 || !bytes.Equal(keyOf(res.KVs[0]), benchKey(keys)) || !res.More || res.Count != keys+1 {
-			t.Errorf("the youngest key: %+v", res)
+			t.Errorf("range for the newest key = %+v, want only that key, with More set and count %d", res, keys+1)
 		}
 		return err
 	})
@@ -59,7 +59,7 @@ func TestMemoryForEachKey(t *testing.T) {
 	slices.Sort(list)
 	atMost(650, "the keys of a lease", func() error { return write(func(tx *Tx) error { return tx.DeleteKeys(list) }) })
 	if err := write(func(tx *Tx) error { return tx.Put(benchKey(keys), nil, 0) }); err != nil || m.tree.Len() != 1 {
-		t.Fatalf("%d keys are left: %v", m.tree.Len(), err)
+		t.Fatalf("the index has %d keys after Put (error: %v), want 1", m.tree.Len(), err)
 	}
 	atMost(1000, "their compaction", func() error {
 		err := m.Compact(m.Revision())

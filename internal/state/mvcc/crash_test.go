@@ -134,7 +134,8 @@ func (p *player) end() {
 	for range 2 {
 		p.checkRetained()
 		if st := p.log.Stats(); st.DeadRecords != 0 || st.Records != int64(len(p.index())) {
-			p.t.Fatalf("%+v with %d versions retained", st, len(p.index()))
+			p.t.Fatalf("log stats = %+v, want no dead records and %d records, one per retained version",
+				st, len(p.index()))
 		}
 		p.reopen()
 	}
@@ -280,7 +281,7 @@ func TestChurnLeavesNothing(t *testing.T) {
 			}
 		}
 		if st := m.log.Stats(); st.Records > 1 { // the tombstone at the compaction itself
-			t.Fatalf("round %d: %d records left", round, st.Records)
+			t.Fatalf("round %d: %d records are left, want at most 1", round, st.Records)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func TestCorruptRecord(t *testing.T) {
 	check("Stream", err)
 
 	if res, err := v.Range(ctx, RangeOptions{KeyRange: everything, KeysOnly: true}); err != nil || len(res.KVs) != 3 {
-		t.Errorf("keys only: %d keys, %v", len(res.KVs), err)
+		t.Errorf("keys-only Range returned %d keys, %v; want 3, nil", len(res.KVs), err)
 	}
 	tx := m.Begin()
 	if err := tx.Put([]byte("a"), []byte("new"), 0); err != nil {
@@ -128,13 +128,13 @@ func TestFailedAppend(t *testing.T) {
 		err = tx.Put([]byte("a"), bytes.Repeat([]byte("x"), 100), 0)
 	}
 	if !errors.Is(err, broken) {
-		t.Fatalf("put: %v", err)
+		t.Fatalf("Put error = %v, want the injected error", err)
 	}
 	if _, err := tx.Delete([]byte("a")); !errors.Is(err, broken) {
-		t.Errorf("delete: %v", err)
+		t.Errorf("Delete error = %v, want the injected error", err)
 	}
 	if _, err := tx.DeleteRange(everything, func([]byte, Entry) {}); !errors.Is(err, broken) {
-		t.Errorf("delete range: %v", err)
+		t.Errorf("DeleteRange error = %v, want the injected error", err)
 	}
 	tx.End()
 	m.Store.Close()
@@ -155,7 +155,7 @@ func TestOpenRejects(t *testing.T) {
 	} {
 		if s, err := Open(m.cfg, p); err == nil {
 			s.Close()
-			t.Errorf("%s was accepted", name)
+			t.Errorf("%s: Open succeeded, want an error", name)
 		}
 	}
 }

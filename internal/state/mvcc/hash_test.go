@@ -200,7 +200,7 @@ func TestHashAwaited(t *testing.T) {
 	m.hashes.Load().idle.Add(1)
 	go m.hashes.Load().run(slow)
 	if got := <-result; got != want {
-		t.Errorf("%+v, want %+v", got, want)
+		t.Errorf("hash = %+v, want %+v", got, want)
 	}
 	m.hashes.Load().idle.Wait()
 }
@@ -216,17 +216,17 @@ func TestCancelledHash(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if _, _, err := m.HashKV(ctx, 0); !errors.Is(err, context.Canceled) {
-		t.Errorf("HashKV: %v", err)
+		t.Errorf("HashKV error = %v, want context.Canceled", err)
 	}
 	if _, _, err := m.Hash(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("Hash: %v", err)
+		t.Errorf("Hash error = %v, want context.Canceled", err)
 	}
 	v := m.View()
 	defer v.Release()
 	for _, rev := range []int64{0, 2} {
 		o := RangeOptions{KeyRange: base.KeyRange{Key: []byte{0}, End: []byte{0}}, Revision: rev}
 		if _, err := v.Range(ctx, o); !errors.Is(err, context.Canceled) {
-			t.Errorf("Range at %d: %v", rev, err)
+			t.Errorf("Range at revision %d: error = %v, want context.Canceled", rev, err)
 		}
 	}
 }
@@ -273,7 +273,7 @@ func FuzzHashSection(f *testing.F) {
 		}
 		again, err := DecodeHashes(newHashCache(nil, hs).encode())
 		if err != nil || !slices.Equal(again, hs) {
-			t.Errorf("%v became %v, %v", hs, again, err)
+			t.Errorf("round trip of %v = %v, %v; want it unchanged", hs, again, err)
 		}
 	})
 }

@@ -74,7 +74,7 @@ func (m *member) imageOf() Image {
 	m.Publish()
 	im, ok := m.Image()
 	if !ok {
-		m.t.Fatal("no image")
+		m.t.Fatal("Image() returned no image")
 	}
 	return im
 }
@@ -99,7 +99,8 @@ func TestIndexFile(t *testing.T) {
 			t.Fatalf("seed %d: from the file:\n%s\nwant\n%s", seed, got, want)
 		}
 		if l.loaded != 1 || l.rejected != 0 {
-			t.Fatalf("seed %d: loaded %d times, refused %d times", seed, l.loaded, l.rejected)
+			t.Fatalf("seed %d: the index file was loaded %d times and rejected %d times, want 1 and 0",
+				seed, l.loaded, l.rejected)
 		}
 		churn(m, rnd, 100, keys) // the loaded index can be changed
 		must(t, m.Compact(m.Revision()))
@@ -125,7 +126,8 @@ func TestIndexFileBeforeCompactions(t *testing.T) {
 			more, err := m.CompactStep(1 + rnd.IntN(500))
 			must(t, err)
 			if _, ok := m.Image(); ok == more {
-				t.Fatalf("seed %d: unfinished: %v, image: %v", seed, more, ok)
+				t.Fatalf("seed %d: compaction unfinished = %v, image available = %v; want an image only when finished",
+					seed, more, ok)
 			}
 			if rnd.IntN(2) == 0 {
 				must(t, m.log.Rotate())
@@ -166,12 +168,12 @@ func TestIndexFileInBlocks(t *testing.T) {
 	must(t, err)
 	defer x.close()
 	if len(x.blocks) < 10 {
-		t.Fatalf("%d blocks", len(x.blocks))
+		t.Fatalf("the index file has %d blocks, want at least 10", len(x.blocks))
 	}
 	got, err := buildIndex([]*indexFile{x}, x.Versions)
 	must(t, err)
 	if dumpIndex(got) != dumpIndex(tree) {
-		t.Fatal("loaded something else")
+		t.Fatal("the index loaded from the file differs from the original")
 	}
 }
 
@@ -231,14 +233,15 @@ func TestIndexFileRejected(t *testing.T) {
 			m.restart(c.play(m, rnd))
 			got := dumpIndex(m.tree)
 			if l.loaded != 0 || l.rejected != 1 {
-				t.Fatalf("loaded %d times, refused %d times", l.loaded, l.rejected)
+				t.Fatalf("the index file was loaded %d times and rejected %d times, want 0 and 1", l.loaded, l.rejected)
 			}
 			m.reopen()
 			if again := dumpIndex(
 				m.tree,
 			); l.loaded != 0 || l.rejected != 1 ||
 				m.CompactionPending() == (again == got) && again != got {
-				t.Fatalf("afterwards loaded %d times, refused %d times", l.loaded, l.rejected)
+				t.Fatalf("afterward, the index file was loaded %d times and rejected %d times, want 0 and 1",
+					l.loaded, l.rejected)
 			}
 		})
 	}
@@ -261,11 +264,12 @@ func rejecting(m *member) (whole []byte, try func(b []byte, what string)) {
 		l = logs{}
 		s, err := Open(m.cfg, p)
 		if err != nil {
-			t.Fatalf("%s: %v", what, err)
+			t.Fatalf("%s: Open failed: %v", what, err)
 		}
 		defer s.Close()
 		if l.loaded != 0 || l.rejected != 1 || dumpIndex(s.tree) != want {
-			t.Fatalf("%s: loaded %d times, refused %d times", what, l.loaded, l.rejected)
+			t.Fatalf("%s: the index file was loaded %d times and rejected %d times, want 0, 1 and an intact index",
+				what, l.loaded, l.rejected)
 		}
 	}
 }
@@ -308,7 +312,7 @@ func TestDamagedIndexBlocks(t *testing.T) {
 	must(t, err)
 	blocks := x.blocks
 	if err := x.close(); err != nil || len(blocks) < 3 {
-		t.Fatalf("%d blocks, %v", len(blocks), err)
+		t.Fatalf("the index file has %d blocks (close: %v), want at least 3", len(blocks), err)
 	}
 	for n, block := range blocks {
 		for range 15 {
@@ -332,11 +336,12 @@ func TestIndexFileNotWritten(t *testing.T) {
 	check := func(err error) {
 		t.Helper()
 		if err == nil {
-			t.Fatal("written")
+			t.Fatal("writing the index file succeeded, want an error")
 		}
 		after, err := vfs.ReadFile(m.opts.FS, m.indexFile(), 1<<20)
 		if _, missing := m.opts.FS.Stat(m.indexFile() + ".tmp"); err != nil || !bytes.Equal(after, before) || missing == nil {
-			t.Fatal("not as before", err, missing)
+			t.Fatalf("want the index file unchanged and no temporary file (read error: %v, stat error: %v)",
+				err, missing)
 		}
 	}
 	faulty := memfs.NewFaulty(m.opts.FS)
@@ -420,7 +425,7 @@ func FuzzIndexBlock(f *testing.F) {
 		}
 		again, err := WalkIndexFile(disk, "y", func([]byte, []keyindex.Old, Entry) error { return nil })
 		if err != nil || again != x.IndexInfo {
-			t.Fatalf("%+v, %v; want %+v", again, err, x.IndexInfo)
+			t.Fatalf("WalkIndexFile = %+v, %v; want %+v, nil", again, err, x.IndexInfo)
 		}
 	})
 }

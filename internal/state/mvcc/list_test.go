@@ -68,12 +68,12 @@ func TestListDamaged(t *testing.T) {
 			l, err := v.List(t.Context(), RangeOptions{KeyRange: everything})
 			if name == "mapped" {
 				if err != nil || l.Len() != 3 {
-					t.Fatalf("the list is not made: %v", err)
+					t.Fatalf("List returned error %v, want a list of 3 elements", err)
 				}
 				for range 2 { // the error is permanent
 					var kvs [][]byte
 					if kvs, err = elements(l); err == nil {
-						t.Fatalf("%d damaged elements were given", len(kvs))
+						t.Fatalf("got %d elements from a damaged log, want an error", len(kvs))
 					}
 				}
 				if l.Len() != 2 {
@@ -84,7 +84,7 @@ func TestListDamaged(t *testing.T) {
 				t.Errorf("%v, want a *revlog.CorruptError", err)
 			}
 			if _, err := v.List(t.Context(), RangeOptions{KeyRange: everything, KeysOnly: true}); err != nil {
-				t.Errorf("a list of keys: %v", err)
+				t.Errorf("keys-only List failed: %v", err)
 			}
 		})
 	}
@@ -120,11 +120,11 @@ func TestListIsReadLate(t *testing.T) {
 	}
 	got, err := elements(l)
 	if err != nil || len(got) != len(want.KVs) {
-		t.Fatalf("%d elements, %v", len(got), err)
+		t.Fatalf("the list has %d elements (error: %v), want %d", len(got), err, len(want.KVs))
 	}
 	for i := range got {
 		if string(got[i]) != string(want.KVs[i]) {
-			t.Fatalf("element %d is %q", i, got[i])
+			t.Fatalf("element %d = %q, want %q", i, got[i], want.KVs[i])
 		}
 	}
 }
@@ -147,7 +147,7 @@ func TestSortsAtOnce(t *testing.T) {
 	cancel()
 	o := RangeOptions{KeyRange: everything, SortTarget: TargetMod, SortOrder: SortDescend}
 	if _, err := v.List(ctx, o); !errors.Is(err, context.Canceled) {
-		t.Errorf("a long list: %v", err)
+		t.Errorf("List of a large range: error = %v, want context.Canceled", err)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		r := v.reader
@@ -165,19 +165,19 @@ func TestSortsAtOnce(t *testing.T) {
 				err,
 				row.want,
 			) {
-				t.Errorf("a filtered list with limit %d: %v", row.limit, err)
+				t.Errorf("filtered List with limit %d: error = %v, want %v", row.limit, err, row.want)
 			}
 		}
 	})
 	o.Key = binary.BigEndian.AppendUint32(nil, 1)
 	if _, err := v.List(t.Context(), o); err != nil {
-		t.Errorf("a short list: %v", err)
+		t.Errorf("List of a small range failed: %v", err)
 	}
 	<-m.walks
 	o.KeyRange = everything
 	for range 3 {
 		if _, err := v.List(t.Context(), o); err != nil {
-			t.Errorf("a long list in its turn: %v", err)
+			t.Errorf("List of a large range failed: %v", err)
 		}
 	}
 }
@@ -220,11 +220,11 @@ func TestLongList(t *testing.T) {
 		l, err := v.List(t.Context(), o)
 		must(t, err)
 		if o.SortOrder != SortDescend && (l.unread.Len() > listedAtOnce || len(l.made) > maxBuiltBytes/10) {
-			t.Errorf("%+v: %d elements are kept", o, l.unread.Len()+len(l.made))
+			t.Errorf("%+v: the list holds %d elements, more than its limits allow", o, l.unread.Len()+len(l.made))
 		}
 		if plain {
 			if l, err = v.ListDeferred(t.Context(), later, false); err != nil || l.unread.Len() > 0 {
-				t.Fatalf("%d elements are kept, %v", l.unread.Len(), err)
+				t.Fatalf("ListDeferred holds %d elements (error: %v), want none", l.unread.Len(), err)
 			}
 		}
 		if l.Count != want.Count || l.More != want.More || l.Len() != len(want.KVs) {

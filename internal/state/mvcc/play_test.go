@@ -151,7 +151,8 @@ func (p *player) batch() {
 func (p *player) event(v *View, e base.Event) string {
 	prev, ok, err := v.KVAt(e.Prev)
 	if err != nil || ok == e.Prev.IsZero() {
-		p.t.Fatalf("prev %v of %v: %v %v", e.Prev, e.Rev, ok, err)
+		p.t.Fatalf("KVAt(%v) for the event at %v: ok = %v, err = %v; want ok only for a nonzero revision",
+			e.Prev, e.Rev, ok, err)
 	}
 	return fmt.Sprintf("%v %v %q %q prev %q", e.Rev, e.Delete, e.Key, e.KV, prev)
 }
@@ -172,7 +173,7 @@ func (p *player) txn() {
 			i := 0
 			n, err := tx.DeleteRange(kr, func(key []byte, last Entry) {
 				if i == len(want) || string(key) != want[i].key || last.Mod != want[i].rev || last.Lease != want[i].lease {
-					p.t.Fatalf("deleted %q, %+v, number %d of %+v", key, last, i, want)
+					p.t.Fatalf("DeleteRange reported %q, %+v; want element %d of %+v", key, last, i, want)
 				}
 				i++
 			})
@@ -272,7 +273,8 @@ func (p *player) history() {
 	})
 	if from < p.model.compact {
 		if !errors.Is(err, errs.ErrCompacted) {
-			p.t.Fatalf("scan from %d below %d: %v", from, p.model.compact, err)
+			p.t.Fatalf("scan from %d, below compaction revision %d: error = %v, want ErrCompacted",
+				from, p.model.compact, err)
 		}
 		return
 	}
@@ -314,12 +316,12 @@ func (p *player) compactTo() {
 	switch {
 	case rev <= m.compact:
 		if !errors.Is(err, errs.ErrCompacted) {
-			p.t.Fatalf("compact %d at or below %d: %v", rev, m.compact, err)
+			p.t.Fatalf("Compact(%d) with compaction revision %d = %v, want ErrCompacted", rev, m.compact, err)
 		}
 		return
 	case rev > m.rev:
 		if !errors.Is(err, errs.ErrFutureRev) {
-			p.t.Fatalf("compact %d above %d: %v", rev, m.rev, err)
+			p.t.Fatalf("Compact(%d) at revision %d = %v, want ErrFutureRev", rev, m.rev, err)
 		}
 		return
 	case err != nil:

@@ -59,7 +59,7 @@ func TestSortTies(t *testing.T) {
 							if err != nil || wantErr != nil || got.Count != want.Count || got.More != want.More ||
 								!slices.EqualFunc(got.KVs, want.KVs, bytes.Equal) {
 								t.Errorf(
-									"%s target %d order %d limit %d revision %d keys only %v differ (%v)",
+									"%s target %d order %d limit %d revision %d keys only %v: wrong result (error: %v)",
 									name,
 									target,
 									order,
@@ -108,7 +108,8 @@ func TestLimitStopsTheWalk(t *testing.T) {
 			o,
 		); err != nil || len(res.KVs) != 10 || res.Count != 20_000 ||
 			!res.More {
-			t.Errorf("%s: %d keys, count %d, more %v, %v", name, len(res.KVs), res.Count, res.More, err)
+			t.Errorf("%s: got %d keys, count %d, more %v, error %v; want 10, 20000, true, nil",
+				name, len(res.KVs), res.Count, res.More, err)
 		}
 	}
 }
@@ -120,7 +121,7 @@ func TestKeyOf(t *testing.T) {
 	for _, key := range []string{"", "a", long(127), long(128), long(20_000)} {
 		c := change{rev: base.Revision{Main: 5}, key: key, value: "v", create: 3, version: 2}
 		if got := keyOf(c.payload()); string(got) != key {
-			t.Errorf("key of %d bytes: got %d bytes", len(key), len(got))
+			t.Errorf("keyOf returned the wrong key: want %d bytes, got %d", len(key), len(got))
 		}
 	}
 	for _, b := range [][]byte{
@@ -128,7 +129,7 @@ func TestKeyOf(t *testing.T) {
 		{0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f},
 	} {
 		if got := keyOf(b); got != nil {
-			t.Errorf("key of %x: %x", b, got)
+			t.Errorf("keyOf(%x) = %x, want nil", b, got)
 		}
 	}
 }
@@ -138,7 +139,7 @@ func FuzzKeyOf(f *testing.F) {
 	f.Add([]byte{0x0a, 0x80, 0x01})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if key := keyOf(b); len(key) > len(b) {
-			t.Errorf("a key of %d bytes in %d", len(key), len(b))
+			t.Errorf("keyOf returned %d bytes from an input of only %d", len(key), len(b))
 		}
 	})
 }

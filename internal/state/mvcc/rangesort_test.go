@@ -27,10 +27,10 @@ func TestOnlyFirst(t *testing.T) {
 			t.Fatalf("%v is first, the sort says %v", items[0], sorted[0])
 		}
 		if len(sorted) > 1 && sorted[1].num == sorted[0].num {
-			t.Fatalf("%d is not the only one", sorted[0].num)
+			t.Fatalf("the first item's sort key %d is not unique", sorted[0].num)
 		}
 	}
 	if found < 500 {
-		t.Errorf("only %d of 2000 had a first one", found)
+		t.Errorf("a unique first item was found in %d of 2000 cases, want at least 500", found)
 	}
 }

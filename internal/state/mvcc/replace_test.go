@@ -127,7 +127,7 @@ func TestReplaceByOlder(t *testing.T) {
 	older := copyOf(t, m)
 	m.put("a", "2")
 	if _, err := m.Replace(older.Store); err == nil {
-		t.Fatal("the store went back")
+		t.Fatal("Replace with an older store succeeded, want an error")
 	}
 	if kv, ok, err := m.View().KV([]byte("a")); !ok || err != nil || len(kv) == 0 {
 		t.Fatalf("KV(a) after the rejected Replace = %v, %v; want it to be found", ok, err)

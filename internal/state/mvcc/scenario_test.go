@@ -246,7 +246,8 @@ func TestRangeRejectsUnknownSort(t *testing.T) {
 	for _, o := range []RangeOptions{{SortOrder: 3}, {SortOrder: -1}, {SortTarget: 5}, {SortTarget: -1}} {
 		o.Key, o.End = []byte("a"), []byte{0}
 		if _, err := v.Range(context.Background(), o); !errors.Is(err, errs.ErrInvalidSortOption) {
-			t.Errorf("order %d target %d: %v", o.SortOrder, o.SortTarget, err)
+			t.Errorf("Range with order %d and target %d: error = %v, want ErrInvalidSortOption",
+				o.SortOrder, o.SortTarget, err)
 		}
 	}
 }

@@ -54,16 +54,16 @@ func (m *member) checkSizes() {
 	sum := int64(0)
 	must(m.t, v.Sizes(context.Background(), base.PrefixRange(nil), func(key []byte, got KeySizes) {
 		if got != want[string(key)] {
-			m.t.Errorf("%s: %+v, want %+v", key, got, want[string(key)])
+			m.t.Errorf("sizes of key %s = %+v, want %+v", key, got, want[string(key)])
 		}
 		delete(want, string(key))
 		sum += got.Live + got.History
 	}))
 	if len(want) > 0 {
-		m.t.Errorf("not counted: %v", want)
+		m.t.Errorf("Sizes did not report these keys: %v", want)
 	}
 	if st := m.log.Stats(); sum > st.LiveBytes || sum < st.LiveBytes-64*int64(st.Segments) {
-		m.t.Errorf("the keys take %d bytes, the log %+v", sum, st)
+		m.t.Errorf("the key sizes add up to %d bytes, want about the LiveBytes of %+v", sum, st)
 	}
 }
 
@@ -84,7 +84,8 @@ func TestSizesCanceled(t *testing.T) {
 		func([]byte, KeySizes) { n++ },
 	); !errors.Is(err, context.Canceled) ||
 		n > yieldBytes/recordBytes {
-		t.Errorf("%v after %d keys", err, n)
+		t.Errorf("Sizes returned %v after %d keys, want context.Canceled after at most %d",
+			err, n, yieldBytes/recordBytes)
 	}
 }
 
@@ -98,7 +99,7 @@ func BenchmarkSizes(b *testing.B) {
 		must(b, v.Sizes(context.Background(), base.PrefixRange(nil), func([]byte, KeySizes) { n++ }))
 		v.Release()
 		if n != 1_000_000 {
-			b.Fatal(n)
+			b.Fatalf("Sizes reported %d keys, want 1000000", n)
 		}
 	}
 }

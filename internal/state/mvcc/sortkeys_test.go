@@ -75,7 +75,7 @@ func FuzzSortByKey(f *testing.F) {
 			metas = append(metas, revlog.Meta{Key: key})
 		}
 		if got, want := sortByKey(metas), plainOrder(metas); !slices.Equal(got, want) {
-			t.Fatalf("%v, want %v", got, want)
+			t.Fatalf("sortByKey = %v, want %v", got, want)
 		}
 	})
 }
@@ -103,7 +103,8 @@ func TestBuildIndex(t *testing.T) {
 		}
 		runs := runsOf(t, metas, n/max(c.runs, 1)*(versionBytes+len("k000000")))
 		if len(runs) != c.runs || n > minPartKeys && len(pivots(runs)) == 0 {
-			t.Fatalf("%+v: %d runs, %d pivots", c, len(runs), len(pivots(runs)))
+			t.Fatalf("%+v: got %d runs and %d pivots, want %d runs, and pivots for a large input",
+				c, len(runs), len(pivots(runs)), c.runs)
 		}
 		got, err := buildIndex(runs, int64(n))
 		must(t, err)

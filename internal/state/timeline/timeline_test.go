@@ -22,7 +22,7 @@ func TestAgainstList(t *testing.T) {
 		all = append(all, Point{now, revision})
 	}
 	if n := len(line.points); n > int(kept/Step)+1 {
-		t.Errorf("%d points are kept", n)
+		t.Errorf("the timeline has %d points, want at most %d", n, int(kept/Step)+1)
 	}
 	var again Timeline
 	if err := again.Restore(line.AppendTo(nil)); err != nil {
@@ -46,13 +46,14 @@ func TestAgainstList(t *testing.T) {
 			line.Between(last.Revision-1, last.Revision),
 			line.points[slices.IndexFunc(line.points, func(p Point) bool { return p.Revision == last.Revision }):],
 		) {
-		t.Errorf("between: %v", line.Between(last.Revision-1, last.Revision))
+		t.Errorf("Between for the last revision = %v, want the points from revision %d on",
+			line.Between(last.Revision-1, last.Revision), last.Revision)
 	}
 	if p, ok := line.At(now.Add(-48 * time.Hour)); ok || p != line.points[0] {
-		t.Errorf("two days ago: %+v, %v", p, ok)
+		t.Errorf("At(two days ago) = %+v, %v; want %+v, false", p, ok, line.points[0])
 	}
 	if p, ok := line.When(revision + 1); ok {
-		t.Errorf("a revision of the future: %+v", p)
+		t.Errorf("When(a future revision) = %+v, want no point", p)
 	}
 }
 

@@ -25,7 +25,7 @@ func TestAuthSection(t *testing.T) {
 	}
 	for i := 1; i < len(b); i++ {
 		if got, err := decodeAuth(b[:i]); err == nil && len(got) == 3 {
-			t.Fatalf("cut at %d: %+v", i, got)
+			t.Fatalf("decodeAuth of the first %d bytes = %+v, want an error or fewer entries", i, got)
 		}
 	}
 	if _, err := encodeAuth([]etcddb.AuthEntry{{Bucket: "key"}}); err == nil {

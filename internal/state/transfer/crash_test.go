@@ -69,7 +69,8 @@ func TestCrashAtEveryStep(t *testing.T) {
 					)
 				}
 				if names, err := after.List(memberDir); err != nil || len(names) != 2 {
-					t.Fatalf("before call %d, %v %d: in the directory: %v %v", cuts, mode, seed, names, err)
+					t.Fatalf("crash before call %d, mode %v, seed %d: List = %v, %v; want 2 entries",
+						cuts, mode, seed, names, err)
 				}
 				n.write(7, 2, 50)
 				n.checkpoint()

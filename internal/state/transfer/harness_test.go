@@ -199,7 +199,7 @@ func (n *node) db() ([]byte, *pb.Message) {
 	o := DBOptions{StorageVersion: "3.7.0", Planned: func(n int64) { planned = n }}
 	must(n.t, WriteDB(context.Background(), &b, o, s, nil))
 	if planned != int64(b.Len()) {
-		n.t.Fatalf("%d bytes sent, planned %d", b.Len(), planned)
+		n.t.Fatalf("WriteDB wrote %d bytes, want the planned %d", b.Len(), planned)
 	}
 	return b.Bytes(), message(s)
 }

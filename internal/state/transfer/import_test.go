@@ -57,16 +57,18 @@ func TestImport(t *testing.T) {
 		small, err := readSections(ck)
 		must(t, err)
 		if auth, err := decodeAuth(small.auth); err != nil || len(auth) != 1 || told == 0 {
-			t.Errorf("auth %v %v, told of %d bytes", auth, err, told)
+			t.Errorf("got auth entries %v, error %v and %d bytes of progress; want one entry and some progress",
+				auth, err, told)
 		}
 		if _, ok := small.members.Get(
 			5,
 		); ok != (e.Members != nil) ||
 			(len(small.members.Removed()) == 0) != (e.Members != nil) {
-			t.Errorf("members %v, removed %v", small.members.All(), small.members.Removed())
+			t.Errorf("got members %v, removed %v; want them replaced only if the import specifies members",
+				small.members.All(), small.members.Removed())
 		}
 		if e.Applied != 0 && (ck.Applied != 1 || ck.AppliedTerm != 1) || e.Applied == 0 && ck.Applied != n.applied {
-			t.Errorf("%+v stands at %d of term %d", e, ck.Applied, ck.AppliedTerm)
+			t.Errorf("%+v: the checkpoint has unexpected applied index %d or term %d", e, ck.Applied, ck.AppliedTerm)
 		}
 		got, _, err := store.HashKV(t.Context(), 0)
 		must(t, err)
@@ -74,7 +76,7 @@ func TestImport(t *testing.T) {
 			t.Errorf("hash %+v, want %+v", got, want)
 		}
 		if top := want.Revision + e.Bump; e.Bump > 0 && (got.Revision != top || got.CompactRev != top) {
-			t.Errorf("hash %+v after raising to %d", got, top)
+			t.Errorf("hash = %+v, want revision and compaction revision %d", got, top)
 		}
 		store.Close()
 		must(t, in.Log.Close())
@@ -93,7 +95,7 @@ func TestImportRejections(t *testing.T) {
 		disk := memfs.NewMem()
 		must(t, disk.MkdirAll(memberDir))
 		if _, err := Import(t.Context(), options(disk), &exported(t, n).Content, e, nil); err == nil {
-			t.Errorf("%s: no error", what)
+			t.Errorf("%s: Import succeeded, want an error", what)
 		}
 		if names, err := disk.List(memberDir); err != nil || len(names) > 0 {
 			t.Errorf("%s: List = %v, %v; want no files", what, names, err)

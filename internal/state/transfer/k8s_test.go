@@ -67,7 +67,7 @@ func TestKubernetes(t *testing.T) {
 			if in.Checkpoint.AppliedTerm != k8sTerm || in.Checkpoint.Revision != k8sRevision ||
 				in.Checkpoint.CompactRev != k8sCompacted {
 				t.Errorf(
-					"term %d, revision %d, compacted %d",
+					"the checkpoint has term %d, revision %d and compaction revision %d, want those of the fixture",
 					in.Checkpoint.AppliedTerm,
 					in.Checkpoint.Revision,
 					in.Checkpoint.CompactRev,
@@ -84,15 +84,16 @@ func TestKubernetes(t *testing.T) {
 			small, err := readSections(in.Checkpoint)
 			must(t, err)
 			if small.leases.Len() != len(source.Leases) {
-				t.Errorf("%d leases of %d", small.leases.Len(), len(source.Leases))
+				t.Errorf("got %d leases, want %d", small.leases.Len(), len(source.Leases))
 			}
 			for _, l := range source.Leases {
 				if got, ok := small.leases.Lookup(l.ID); !ok || got.TTL != l.TTL || got.Remaining != l.Remaining {
-					t.Errorf("lease %+v is %+v", l, got)
+					t.Errorf("imported lease = %+v, want %+v", got, l)
 				}
 			}
 			if _, ok := small.members.Get(k8sMember); !ok || small.members.Version() != "3.7.0" {
-				t.Errorf("members %+v, version %s", small.members.All(), small.members.Version())
+				t.Errorf("got members %+v, version %s; want the original member and 3.7.0",
+					small.members.All(), small.members.Version())
 			}
 
 			var out bytes.Buffer
@@ -125,7 +126,7 @@ func sameDB(t *testing.T, got, want *etcddb.Content) {
 		return all
 	}
 	if g, w := list(got), list(want); !reflect.DeepEqual(g, w) {
-		t.Errorf("%d records, the source has %d, or others", len(g), len(w))
+		t.Errorf("the records differ from the source: got %d, want %d", len(g), len(w))
 	}
 	g, w := *got, *want
 	g.Records, w.Records = nil, nil

@@ -95,7 +95,7 @@ func TestMutatedDatabases(t *testing.T) {
 		}
 		runtime.ReadMemStats(&after)
 		if n := after.TotalAlloc - before.TotalAlloc; n > 64<<20 {
-			t.Errorf("mutation %d takes %d bytes of memory", i, n)
+			t.Errorf("mutation %d allocated %d bytes, want at most 64 MiB", i, n)
 		}
 	}
 	t.Logf("%d of 3000 were taken", taken)
@@ -115,7 +115,7 @@ func TestImpossibleRevisions(t *testing.T) {
 		binary.BigEndian.PutUint64(b[at:], uint64(rev.Main))
 		binary.BigEndian.PutUint64(b[at+9:], uint64(rev.Sub))
 		if importBytes(t, b) {
-			t.Errorf("%v is taken", rev)
+			t.Errorf("the import accepted revision %v, want an error", rev)
 		}
 	}
 }

@@ -20,11 +20,12 @@ func receiveFails(t *testing.T, to *node, m *pb.Message, format string, b []byte
 	used := to.fs.(*memfs.Mem).UsedBytes()
 	in, err := Receive(t.Context(), options(to.fs), m, format, bytes.NewReader(b))
 	if err == nil {
-		t.Fatalf("%s: taken as %+v", why, in.Checkpoint)
+		t.Fatalf("%s: Receive returned checkpoint %+v, want an error", why, in.Checkpoint)
 	}
 	names, _ := to.fs.List(memberDir)
 	if !slices.Equal(names, []string{"revlog", "snap"}) || to.fs.(*memfs.Mem).UsedBytes() != used {
-		t.Fatalf("%s: left behind: %v, %d bytes", why, names, to.fs.(*memfs.Mem).UsedBytes()-used)
+		t.Fatalf("%s: the directory holds %v and %d more bytes, want [revlog snap] and 0",
+			why, names, to.fs.(*memfs.Mem).UsedBytes()-used)
 	}
 }
 

@@ -79,7 +79,7 @@ func TestTransfer(t *testing.T) {
 			names, err := to.fs.List(memberDir)
 			must(t, err)
 			if !slices.Equal(names, []string{revlog.ReceivedDirName(uint64(from.applied), 0), "snap"}) {
-				t.Fatalf("left: %v", names)
+				t.Fatalf("the directory holds %v, want the received log and snap", names)
 			}
 			for _, n := range []*node{from, to} {
 				n.write(9, 30, 100)
@@ -252,7 +252,7 @@ func TestEveryFailure(t *testing.T) {
 			}
 			faulty.Clear()
 			if names, _ := to.fs.List(memberDir); !slices.Equal(names, []string{"revlog", "snap"}) {
-				t.Errorf("%v: left behind: %v", op, names)
+				t.Errorf("%v: the directory holds %v, want [revlog snap]", op, names)
 			}
 		}
 	}
@@ -322,13 +322,14 @@ func TestPace(t *testing.T) {
 	var b bytes.Buffer
 	must(t, WriteRecords(t.Context(), &b, s, func(n int) { told += n }))
 	if told != b.Len()-headerBytes {
-		t.Fatalf("told of %d of %d bytes", told, b.Len())
+		t.Fatalf("WriteRecords reported %d bytes of progress, want the %d written minus the header", told, b.Len())
 	}
 	told = 0
 	b.Reset()
 	must(t, WriteDB(t.Context(), &b, DBOptions{}, s, func(n int) { told += n }))
 	if told < b.Len() || told > b.Len()*(readWeight+1)/readWeight {
-		t.Fatalf("told of %d of %d bytes", told, b.Len())
+		t.Fatalf("WriteDB reported %d bytes of progress, want the %d written plus at most the weighted reads",
+			told, b.Len())
 	}
 }
 
@@ -342,7 +343,7 @@ func TestSeveralAttempts(t *testing.T) {
 	second, err := Receive(t.Context(), options(to.fs), m, FormatRecords, bytes.NewReader(b))
 	must(t, err)
 	if first.Dir == second.Dir {
-		t.Fatal("both in one directory")
+		t.Fatal("two calls to Receive used the same directory")
 	}
 	must(t, first.Discard())
 	gone, err := to.install(second)
@@ -353,7 +354,7 @@ func TestSeveralAttempts(t *testing.T) {
 		t.Fatal("a committed state was discarded")
 	}
 	if names, _ := to.fs.List(memberDir); len(names) != 2 {
-		t.Fatalf("left: %v", names)
+		t.Fatalf("the directory holds %v, want 2 entries", names)
 	}
 }
 
@@ -375,7 +376,7 @@ func TestCommitFails(t *testing.T) {
 		}
 		faulty.Clear()
 		if err := in.Discard(); (err == nil) != c.goes {
-			t.Errorf("%v: discarded with %v", c.op, err)
+			t.Errorf("fault in %v: Discard() = %v, want success: %v", c.op, err, c.goes)
 		}
 		if !c.goes {
 			must(t, in.Log.Close())
@@ -398,7 +399,7 @@ func TestAuthIsKept(t *testing.T) {
 	entries, err := decodeAuth(to.small.auth)
 	must(t, err)
 	if len(entries) != len(authSample()) {
-		t.Fatalf("%d entries of auth", len(entries))
+		t.Fatalf("got %d auth entries, want %d", len(entries), len(authSample()))
 	}
 	b, m = to.records()
 	third := newNode(t)

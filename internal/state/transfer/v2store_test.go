@@ -35,7 +35,7 @@ func TestMembershipData(t *testing.T) {
 			}
 		}
 		if at.Path != "/"+path {
-			t.Errorf("%s says it is %s", path, at.Path)
+			t.Errorf("node %s has path %s, want its own name after a slash", path, at.Path)
 		}
 		return at.Value
 	}
@@ -56,6 +56,6 @@ func TestMembershipData(t *testing.T) {
 		t.Error("members without client URLs have no attributes")
 	}
 	if q := dump.WatcherHub.EventHistory.Queue; len(q.Events) != q.Capacity || dump.CurrentVersion != 2 {
-		t.Errorf("%d slots of %d, version %d", len(q.Events), q.Capacity, dump.CurrentVersion)
+		t.Errorf("got %d event slots, want %d; got version %d, want 2", len(q.Events), q.Capacity, dump.CurrentVersion)
 	}
 }

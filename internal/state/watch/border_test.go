@@ -29,7 +29,7 @@ func (h *harness) whole(s *Stream) map[int64]int {
 		for _, raw := range r.Events {
 			rev := decodeEvent(h.t, raw).Kv.ModRevision
 			if rev < last {
-				h.t.Fatalf("revision %d after %d", rev, last)
+				h.t.Fatalf("got revision %d after %d, want ascending revisions", rev, last)
 			}
 			last = rev
 			got[rev]++
@@ -133,14 +133,15 @@ func TestBatchDuringCreate(t *testing.T) {
 					switch {
 					case start == 0 && lines[0] == "0@3: created":
 						if told {
-							t.Errorf("told what came before: %v", lines)
+							t.Errorf("got responses %v, want no change from before the watcher was created", lines)
 						}
 					case told != (start < 4):
-						t.Errorf("told %v", lines)
+						t.Errorf("start revision %d: got responses %v, want the change only for a start below 4",
+							start, lines)
 					}
 					h.write(put("k", "c")) // 4
 					if after := h.drain(s); len(after) != 1 || after[0] != "0@4: k=c/4" {
-						t.Errorf("the next change: %v", after)
+						t.Errorf("responses after the next change = %v, want [0@4: k=c/4]", after)
 					}
 				})
 			})

@@ -25,7 +25,7 @@ func TestBrokenHistory(t *testing.T) {
 			"0@6: created", "0@6: k=a/2 k=a/3", `0@3: canceled reason="`+errBroken.Error()+`"`,
 			"1@6: created", "1@6: k=a/5 k=a/6")
 		if n := logs.FilterMessageSnippet("history cannot be read").Len(); n != 1 {
-			t.Errorf("%d log lines", n)
+			t.Errorf("the unreadable history was logged %d times, want 1", n)
 		}
 		h.write(put("k", "c"))
 		h.expect(s, "1@7: k=c/7")
@@ -80,7 +80,7 @@ func TestBrokenPreviousValueInHistory(t *testing.T) {
 			"3@4: k=c/4(was b/3)",
 		} {
 			if !strings.Contains(got, want) {
-				t.Errorf("no %q in\n%s", want, got)
+				t.Errorf("the responses do not contain %q:\n%s", want, got)
 			}
 		}
 		if strings.Contains(got, "1@4: k") {

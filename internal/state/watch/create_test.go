@@ -145,7 +145,7 @@ func TestCreateOnClosed(t *testing.T) {
 		s.Reject("no")
 		s.Progress()
 		if _, err := nextNow(s); err != ErrClosed {
-			t.Errorf("Next on a closed stream: %v", err)
+			t.Errorf("Next on a closed stream: error = %v, want ErrClosed", err)
 		}
 		h.write(put("k", "a"))
 		h.settle()
@@ -153,7 +153,7 @@ func TestCreateOnClosed(t *testing.T) {
 		late := h.hub.NewStream(nil)
 		late.Create(CreateRequest{KeyRange: single("k")})
 		if _, err := nextNow(late); err != ErrClosed {
-			t.Errorf("Next on a closed hub: %v", err)
+			t.Errorf("Next on a closed hub: error = %v, want ErrClosed", err)
 		}
 		h.write(put("k", "b"))
 		h.hub.Compacted(2)

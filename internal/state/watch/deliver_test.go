@@ -51,7 +51,7 @@ func TestDeleteEvent(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	if b := encodeEvent(&ev, mustMarshal(want.PrevKv)); cap(b) > len(b)+8 {
-		t.Errorf("%d bytes reserved for %d", cap(b), len(b))
+		t.Errorf("encodeEvent reserved %d bytes for %d, want at most 8 extra", cap(b), len(b))
 	}
 }
 
@@ -87,7 +87,7 @@ func TestSharedBytes(t *testing.T) {
 		h.write(put("k", "b"))
 		h.settle()
 		if st := h.hub.Stats(); st.PendingEvents != 20 || st.PendingBytes > 200 {
-			t.Errorf("20 queued events of two encodings: %+v", st)
+			t.Errorf("Stats() = %+v, want 20 pending events that share at most 200 bytes", st)
 		}
 		for i, s := range streams {
 			r := h.drainResponses(s)[1]
@@ -100,7 +100,7 @@ func TestSharedBytes(t *testing.T) {
 			}
 		}
 		if st := h.hub.Stats(); st.PendingEvents != 0 || st.PendingBytes != 0 {
-			t.Errorf("all taken, but %+v", st)
+			t.Errorf("Stats() after all events were taken = %+v, want nothing pending", st)
 		}
 	})
 }
@@ -123,7 +123,8 @@ func TestFragments(t *testing.T) {
 			if r.WatchID == 1 {
 				whole++
 				if len(r.Events) != len(changes) || r.Fragment {
-					t.Errorf("unfragmented response: %d events, fragment=%v", len(r.Events), r.Fragment)
+					t.Errorf("unfragmented response: %d events, fragment=%v; want %d, false",
+						len(r.Events), r.Fragment, len(changes))
 				}
 				continue
 			}
@@ -146,14 +147,15 @@ func TestFragments(t *testing.T) {
 				seen++
 			}
 			if size := proto.Size(msg); size >= limit && len(r.Events) > 1 {
-				t.Errorf("fragment of %d bytes with %d events", size, len(r.Events))
+				t.Errorf("a fragment has %d bytes in %d events, want less than %d bytes", size, len(r.Events), limit)
 			}
 			if r.Fragment != (seen < len(changes)) || r.HeaderRevision != 2 {
-				t.Errorf("after %d events: fragment=%v header=%d", seen, r.Fragment, r.HeaderRevision)
+				t.Errorf("after %d events: fragment=%v, header revision %d; want %v, 2",
+					seen, r.Fragment, r.HeaderRevision, seen < len(changes))
 			}
 		}
 		if seen != len(changes) || whole != 1 {
-			t.Errorf("%d events in fragments, %d whole responses", seen, whole)
+			t.Errorf("got %d events in fragments and %d whole responses, want %d and 1", seen, whole, len(changes))
 		}
 	})
 }
@@ -181,7 +183,7 @@ func TestHistoryInBigResponses(t *testing.T) {
 			t.Errorf("two events a revision: got %s, want %s", got, want)
 		}
 		if n := h.store.scans; n > 6 {
-			t.Errorf("%d scans for two watchers", n)
+			t.Errorf("got %d scans for two watchers, want at most 6", n)
 		}
 	})
 }

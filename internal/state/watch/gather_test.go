@@ -53,12 +53,12 @@ func TestGatheredEventsDoNotPassProgress(t *testing.T) {
 			s,
 			slices.Concat(forEach(n, "4: k=a/2 k=b/3 k=c/4"), []string{"-1@4: progress"}, forEach(n, "6: k=d/5 k=e/6"))...)
 		if st := h.hub.Stats(); st.PendingEvents != 0 || st.PendingBytes != 0 || s.pendingBytes != 0 {
-			t.Errorf("%+v, %d bytes on the stream", st, s.pendingBytes)
+			t.Errorf("Stats() = %+v with %d bytes on the stream, want nothing pending", st, s.pendingBytes)
 		}
 		// The harness checks the counts of a stream that is closed with empty responses in its queue.
 		h.writeEach("f", "g")
 		if r, err := nextNow(s); err != nil || len(r.Events) != 2 {
-			t.Errorf("%d events, error %v", len(r.Events), err)
+			t.Errorf("the next response has %d events (error: %v), want 2", len(r.Events), err)
 		}
 	})
 }
@@ -81,7 +81,8 @@ func TestGatheringKeepsLimits(t *testing.T) {
 				for i, r := range h.drainResponses(s) {
 					bytes := len(slices.Concat(r.Events...))
 					if i == 0 && len(r.Events) < 2 || bytes > min(roundBytes, h.hub.cfg.MaxFragmentBytes) {
-						t.Fatalf("response %d has %d events of %d bytes", i, len(r.Events), bytes)
+						t.Fatalf("response %d has %d events in %d bytes, want several events within the size limit",
+							i, len(r.Events), bytes)
 					}
 					for _, raw := range r.Events {
 						got[r.WatchID]++
@@ -91,7 +92,7 @@ func TestGatheringKeepsLimits(t *testing.T) {
 					}
 				}
 				if slices.Min(got[:]) != writes {
-					t.Errorf("events by watcher: %v", got)
+					t.Errorf("events per watcher = %v, want %d each", got, writes)
 				}
 			})
 		})

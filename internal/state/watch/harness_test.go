@@ -46,7 +46,7 @@ func inBubble(t *testing.T, cfg Config, f func(h *harness)) {
 			t.Errorf("after Close: %d clients hold %d bytes", len(h.hub.clients), n)
 		}
 		if st.Streams != 0 || st.Watchers != 0 || st.SlowWatchers != 0 || st.PendingEvents != 0 || st.PendingBytes != 0 {
-			t.Errorf("after Close: %+v", st)
+			t.Errorf("Stats() after Close = %+v, want no streams, watchers or pending events", st)
 		}
 	})
 }
@@ -171,7 +171,7 @@ func decodeEvent(t *testing.T, raw []byte) *mvccpb.Event {
 	t.Helper()
 	ev := &mvccpb.Event{}
 	if err := proto.Unmarshal(raw, ev); err != nil {
-		t.Fatalf("event %x: %v", raw, err)
+		t.Fatalf("decoding event %x: %v", raw, err)
 	}
 	return ev
 }

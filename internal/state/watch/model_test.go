@@ -105,7 +105,7 @@ func runModel(t *testing.T, seed uint64) {
 	m.hub.Close()
 	if st := m.hub.Stats(); st.Watchers != 0 || st.Streams != 0 || st.SlowWatchers != 0 || st.PendingBytes != 0 ||
 		st.PendingEvents != 0 {
-		t.Errorf("seed %d: after Close %+v", seed, st)
+		t.Errorf("seed %d: Stats() after Close = %+v, want no streams, watchers or pending events", seed, st)
 	}
 	if n := store.openViews(); n != 0 {
 		t.Errorf("seed %d: %d views not released", seed, n)
@@ -185,7 +185,7 @@ func (m *model) checkBounds() {
 		m.t.Errorf("seed %d: %d bytes queued, the bound for %d watchers is %d", m.seed, st.PendingBytes, watchers, limit)
 	}
 	if st.InboxBytes > int64(cfg.InboxBytes) && st.InboxBytes > 16<<10 { // one batch always fits
-		m.t.Errorf("seed %d: %d bytes in the inbox", m.seed, st.InboxBytes)
+		m.t.Errorf("seed %d: the inbox holds %d bytes, want at most %d", m.seed, st.InboxBytes, cfg.InboxBytes)
 	}
 }
 

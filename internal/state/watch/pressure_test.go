@@ -31,14 +31,14 @@ func TestLargeHistoryWaits(t *testing.T) {
 			greedy = append(greedy, s)
 		}
 		if held := h.hub.Stats().PendingBytes; held < total || held > total+size+100 {
-			t.Errorf("%d bytes are held", held)
+			t.Errorf("PendingBytes = %d, want %d to %d", held, total, total+size+100)
 		}
 		other := h.hub.NewStream("other")
 		other.Create(CreateRequest{KeyRange: single("small"), StartRev: 1})
 		h.expect(other, "0@3: created", "0@3: small=v/3")
 		for i, s := range greedy {
 			if n := h.events(s); n != 1 {
-				t.Errorf("stream %d got %d events", i, n)
+				t.Errorf("stream %d got %d events, want 1", i, n)
 			}
 		}
 	})
@@ -77,15 +77,16 @@ func TestStalledStreams(t *testing.T) {
 		take(&taken)
 		wait()
 		if queued.stalled || taken.stalled {
-			t.Error("ended without pressure")
+			t.Error("a stream was ended as stalled without memory pressure")
 		}
 		write()
 		wait()
 		if !queued.stalled || !taken.stalled || reading.stalled {
-			t.Errorf("ended: %v, %v, %v", queued.stalled, taken.stalled, reading.stalled)
+			t.Errorf("stalled: queued = %v, taken = %v, reading = %v; want true, true, false",
+				queued.stalled, taken.stalled, reading.stalled)
 		}
 		if _, err := nextNow(blocking); err != ErrClosed {
-			t.Errorf("a stream for Next: %v", err)
+			t.Errorf("Next on the blocking stream: error = %v, want ErrClosed", err)
 		}
 		streams[&queued].Close()
 		if held := h.hub.Stats().PendingBytes; held < 2*size {
@@ -120,11 +121,11 @@ func TestOverlappingRanges(t *testing.T) {
 		)
 		h.settle()
 		if passes < (ranges-wideGroups)/passWide {
-			t.Errorf("only %d passes", passes)
+			t.Errorf("got %d passes, want at least %d", passes, (ranges-wideGroups)/passWide)
 		}
 		for i, s := range streams {
 			if n := h.events(s); n != keys+2 {
-				t.Errorf("stream %d got %d events", i, n)
+				t.Errorf("stream %d got %d events, want %d", i, n, keys+2)
 			}
 		}
 	})
@@ -150,7 +151,8 @@ func TestEqualWatchersShareAPass(t *testing.T) {
 		held := h.hub.Stats().PendingBytes
 		for _, s := range streams {
 			if r := h.drainResponses(s)[1]; len(r.Events) != keys || held > int64(r.EventBytes) {
-				t.Fatalf("%d events of %d bytes; %d bytes were held", len(r.Events), r.EventBytes, held)
+				t.Fatalf("got %d events in %d bytes, want %d events in at least the %d bytes held",
+					len(r.Events), r.EventBytes, keys, held)
 			}
 		}
 	})
@@ -173,15 +175,15 @@ func TestStateOfClients(t *testing.T) {
 		for id := range int64(100) {
 			first.Cancel(id)
 			if !create(first, large) {
-				t.Fatal("a canceled watcher counts")
+				t.Fatal("a canceled watcher still counts toward the limit")
 			}
 		}
 		if n := len(first.notifiers) + len(first.ahead); n > 4 {
-			t.Errorf("%d watchers are kept", n)
+			t.Errorf("the stream retains %d watchers, want at most 4", n)
 		}
 		for client := 1; client <= clientShare; client++ {
 			if got := create(h.hub.NewStream(client), large); got != (client < clientShare) {
-				t.Errorf("client %d: %v", client, got)
+				t.Errorf("client %d: watcher created = %v, want %v", client, got, client < clientShare)
 			}
 		}
 		if small := h.hub.NewStream("small"); !create(small, 3000) || small.IsOverLimit() {
@@ -198,7 +200,7 @@ func TestStateOfClients(t *testing.T) {
 		}
 		first.Close()
 		if second.IsOverLimit() {
-			t.Error("a closed stream counts")
+			t.Error("a closed stream still counts toward the limit")
 		}
 	})
 }

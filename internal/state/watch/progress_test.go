@@ -40,7 +40,7 @@ func TestManualProgress(t *testing.T) {
 		s.Progress() // a watcher is slow, so there is no response
 		for _, line := range h.drain(s) {
 			if strings.Contains(line, "progress") {
-				t.Errorf("got %s", line)
+				t.Errorf("got %s, want no progress response while a watcher is slow", line)
 			}
 		}
 		s.Progress()
@@ -164,12 +164,12 @@ func TestProgressJitter(t *testing.T) {
 		for range 10 {
 			s := h.hub.NewStream(nil)
 			if s.interval < time.Minute || s.interval >= 66*time.Second {
-				t.Errorf("interval %v", s.interval)
+				t.Errorf("progress interval = %v, want at least 60s and less than 66s", s.interval)
 			}
 			seen[s.interval] = true
 		}
 		if len(seen) < 5 {
-			t.Errorf("intervals hardly differ: %v", seen)
+			t.Errorf("progress intervals = %v, want at least 5 distinct values", seen)
 		}
 	})
 }

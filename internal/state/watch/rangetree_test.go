@@ -83,12 +83,13 @@ func checkBalance(t *testing.T, n *rangeNode) {
 	checkBalance(t, n.left)
 	checkBalance(t, n.right)
 	if d := n.left.heightOf() - n.right.heightOf(); d < -1 || d > 1 {
-		t.Fatalf("node [%s,%s) leans by %d", n.lo, n.hi, d)
+		t.Fatalf("node [%s,%s) has balance %d, want -1 to 1", n.lo, n.hi, d)
 	}
 	height, greatest := n.height, n.max
 	n.refresh()
 	if n.height != height || compareEnds(n.max, greatest) != 0 {
-		t.Fatalf("node [%s,%s) says height %d max %q, is %d %q", n.lo, n.hi, height, greatest, n.height, n.max)
+		t.Fatalf("node [%s,%s) has height %d and max %q, want %d and %q",
+			n.lo, n.hi, height, greatest, n.height, n.max)
 	}
 }
 
@@ -100,7 +101,7 @@ func TestRangeTreeDepth(t *testing.T) {
 		set.add(&watcher{keys: keySet{k, k + "~"}})
 	}
 	if h := set.ranges.root.height; h > 18 {
-		t.Errorf("height %d for 4096 intervals", h)
+		t.Errorf("tree height for 4096 intervals = %d, want at most 18", h)
 	}
 }
 
@@ -126,7 +127,7 @@ func TestFIFO(t *testing.T) {
 			t.Fatalf("length %d, want %d", f.len(), next-first)
 		}
 		if f.len() == 0 && len(f.buf) > 16 {
-			t.Fatalf("the empty queue holds %d slots", len(f.buf))
+			t.Fatalf("the empty queue retains %d slots, want at most 16", len(f.buf))
 		}
 	}
 }

@@ -20,7 +20,7 @@ func (h *harness) receive(s *Stream, id, from, to int64) {
 		}
 		for _, raw := range r.Events {
 			if rev := decodeEvent(h.t, raw).Kv.ModRevision; rev != next {
-				h.t.Fatalf("got revision %d, expected %d", rev, next)
+				h.t.Fatalf("got revision %d, want %d", rev, next)
 			}
 			next++
 		}
@@ -47,14 +47,14 @@ func TestSlowWatcher(t *testing.T) {
 		}
 		h.settle()
 		if st := h.hub.Stats(); st.PendingBytes > 5<<10 || st.SlowWatchers != 1 {
-			t.Errorf("behind a slow reader: %+v", st)
+			t.Errorf("Stats() with a slow reader = %+v, want one slow watcher and at most 5 KiB pending", st)
 		}
 		h.receive(s, 0, 2, 1001)
 		h.write(put("k", "live again"))
 		h.expect(s, "0@1002: k=live again/1002")
 		h.expect(fast, "0@1002: k=live again/1002")
 		if st := h.hub.Stats(); st.SlowWatchers != 0 {
-			t.Errorf("all caught up, but %+v", st)
+			t.Errorf("Stats() after catching up = %+v, want no slow watchers", st)
 		}
 	})
 }
@@ -74,21 +74,21 @@ func TestSlowStream(t *testing.T) {
 		}
 		h.settle()
 		if st := h.hub.Stats(); st.PendingBytes > 10<<10 {
-			t.Errorf("a stream that is not read holds %+v", st)
+			t.Errorf("Stats() with an unread stream = %+v, want at most 10 KiB pending", st)
 		}
 		next := make(map[int64]int64)
 		for _, r := range h.drainResponses(s) {
 			for _, raw := range r.Events {
 				rev := decodeEvent(t, raw).Kv.ModRevision
 				if want := 2 + r.WatchID + 50*next[r.WatchID]; rev != want {
-					t.Fatalf("watcher %d got %d, expected %d", r.WatchID, rev, want)
+					t.Fatalf("watcher %d got revision %d, want %d", r.WatchID, rev, want)
 				}
 				next[r.WatchID]++
 			}
 		}
 		for id := range int64(50) {
 			if next[id] != 20 {
-				t.Errorf("watcher %d got %d of 20", id, next[id])
+				t.Errorf("watcher %d got %d events, want 20", id, next[id])
 			}
 		}
 	})
@@ -130,7 +130,7 @@ func TestInboxOverflow(t *testing.T) {
 			h.write(put("k", strings.Repeat("v", 100)))
 		}
 		if n := h.hub.inbox.queuedBytes(); n > 2<<10 {
-			t.Errorf("the inbox holds %d bytes", n)
+			t.Errorf("the inbox holds %d bytes, want at most 2 KiB", n)
 		}
 		h.hub.mu.Unlock()
 		byID := map[int64][]int64{}
@@ -141,7 +141,7 @@ func TestInboxOverflow(t *testing.T) {
 		}
 		for id, from := range map[int64]int64{0: 2, 1: 150} {
 			if got := byID[id]; len(got) != int(202-from+1) || got[0] != from || got[len(got)-1] != 202 {
-				t.Errorf("watcher %d got %v", id, got)
+				t.Errorf("watcher %d got revisions %v, want %d through 202", id, got, from)
 			}
 		}
 	})
@@ -190,7 +190,7 @@ func TestCompactionHitsOnlyTheSlow(t *testing.T) {
 		h.compact(101)
 		got := h.drain(slow)
 		if last := got[len(got)-1]; last != "0@0: canceled compact=101" {
-			t.Errorf("the last response is %s", last)
+			t.Errorf("last response = %q, want \"0@0: canceled compact=101\"", last)
 		}
 		for i, line := range got[1 : len(got)-1] {
 			if want := fmt.Sprintf("0@%d: k=", i+2); !strings.HasPrefix(line, want) {

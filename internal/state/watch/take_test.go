@@ -70,7 +70,7 @@ func TestTakeIsNext(t *testing.T) {
 				taken := o.lines
 				n := len(taken) - 1
 				if n < 50 || taken[n] != ErrClosed.Error() {
-					t.Fatalf("%d responses, the last is %s", n, taken[n])
+					t.Fatalf("got %d responses followed by %q, want at least 50 followed by ErrClosed", n, taken[n])
 				}
 				for i, line := range byWatcher(taken[:n]) {
 					if i >= len(want) || line != want[i] {
@@ -83,7 +83,7 @@ func TestTakeIsNext(t *testing.T) {
 					}
 				}
 				if n < len(want) {
-					t.Errorf("Next gave more:\n%s", strings.Join(want[n:], "\n"))
+					t.Errorf("Next returned responses that Take did not:\n%s", strings.Join(want[n:], "\n"))
 				}
 				list.Close()
 			})
@@ -239,19 +239,19 @@ func TestReadyList(t *testing.T) {
 		take := func(s *Stream, limit, want int, wantMore bool) {
 			t.Helper()
 			if n, more, err := s.Take(dst, limit); n != want || more != wantMore || err != nil {
-				t.Errorf("took %d, more %v, error %v", n, more, err)
+				t.Errorf("Take = %d, %v, %v; want %d, %v, nil", n, more, err, want, wantMore)
 			}
 		}
 		b.Create(CreateRequest{KeyRange: prefix("k")})
 		a.Create(CreateRequest{KeyRange: prefix("k")})
 		h.write(put("k", "1"))
 		if got := named(); got != "ba" {
-			t.Errorf("named %q", got)
+			t.Errorf("notified streams = %q, want \"ba\"", got)
 		}
 		ready, _ := l.Wait(nil)
 		h.write(put("k", "2"))
 		if got := named(); got != "" {
-			t.Errorf("named %q before they were served", got)
+			t.Errorf("notified streams = %q before they were served, want none", got)
 		}
 		take(ready[0], 1, 2, true)
 		l.Return(ready[0])
@@ -262,7 +262,7 @@ func TestReadyList(t *testing.T) {
 		}
 		h.write(put("k", "3"))
 		if got := named(); got != "ba" {
-			t.Errorf("named %q", got)
+			t.Errorf("notified streams = %q, want \"ba\"", got)
 		}
 		a.Create(CreateRequest{KeyRange: prefix("x")})
 		if !a.HasSpace() {
@@ -279,14 +279,14 @@ func TestReadyList(t *testing.T) {
 			t.Errorf("named %q, wanted the one that was closed", got)
 		}
 		if _, _, err := a.Take(dst, 1); !errors.Is(err, ErrClosed) {
-			t.Errorf("from a closed stream: %v", err)
+			t.Errorf("Take from a closed stream: error = %v, want ErrClosed", err)
 		}
 		take(ready[0], 1<<20, 2, false)
 		l.Close()
 		l.Return(b)
 		h.write(put("k", "4"))
 		if _, ok := l.Wait(nil); ok {
-			t.Error("a closed list names streams")
+			t.Error("Wait on a closed list returned true, want false")
 		}
 	})
 }

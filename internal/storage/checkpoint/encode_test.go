@@ -44,7 +44,7 @@ func TestEncodeDecode(t *testing.T) {
 	got, err := Decode(mustEncode(t, sample(1)))
 	must(t, err)
 	if data, ok := got.Section("leases"); !ok || string(data) != "some leases" {
-		t.Fatalf("section: %q %v", data, ok)
+		t.Fatalf("Section(\"leases\") = %q, %v; want \"some leases\", true", data, ok)
 	}
 	if _, ok := got.Section("none"); ok {
 		t.Fatal("a section that is not there was found")
@@ -82,7 +82,7 @@ func TestEncodeRejectsBadNames(t *testing.T) {
 		{{Name: "a"}, {Name: "a"}},
 	} {
 		if _, err := (&Checkpoint{Sections: sections}).Encode(); err == nil {
-			t.Errorf("sections %v were encoded", sections)
+			t.Errorf("Encode with sections %v succeeded, want an error", sections)
 		}
 	}
 }
@@ -96,13 +96,13 @@ func TestDecodeFindsEveryDamage(t *testing.T) {
 			b[i] ^= mask
 			var damaged *CorruptError
 			if _, err := Decode(b); !errors.As(err, &damaged) {
-				t.Fatalf("byte %d changed by %#x: %v", i, mask, err)
+				t.Fatalf("Decode with byte %d changed by %#x: error = %v, want a CorruptError", i, mask, err)
 			} else if damaged.Offset < 0 || damaged.Offset > int64(i)+32 {
-				t.Fatalf("byte %d changed, reported at %d", i, damaged.Offset)
+				t.Fatalf("damage to byte %d was reported at offset %d, want at most 32 bytes later", i, damaged.Offset)
 			}
 		}
 		if _, err := Decode(good[:i]); err == nil {
-			t.Fatalf("%d bytes of %d were taken", i, len(good))
+			t.Fatalf("Decode accepted the first %d of %d bytes, want an error", i, len(good))
 		}
 	}
 	if _, err := Decode(append(slices.Clone(good), 0)); err == nil {
@@ -140,7 +140,8 @@ func TestDecodeRejectsAMixture(t *testing.T) {
 		mixed := slices.Concat(a[:from], b[from:to], a[to:])
 		var damaged *CorruptError
 		if _, err := Decode(mixed); !errors.As(err, &damaged) || damaged.Offset != int64(len(mixed)-crcBytes) {
-			t.Errorf("piece at %d from another file: %v", from, err)
+			t.Errorf("Decode with the piece at %d from another file: error = %v, want a CorruptError at the checksum",
+				from, err)
 		}
 	}
 }
@@ -187,7 +188,7 @@ func TestDecodeTrustsNoLength(t *testing.T) {
 		reseal(b)
 		var damaged *CorruptError
 		if _, err := Decode(b); !errors.As(err, &damaged) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Decode error = %v, want a CorruptError", name, err)
 		}
 	}
 }
@@ -199,7 +200,7 @@ func TestDecodeRejectsOtherVersions(t *testing.T) {
 		reseal(b)
 		var foreign *VersionError
 		if _, err := Decode(b); !errors.As(err, &foreign) {
-			t.Fatalf("got %v", err)
+			t.Fatalf("Decode error = %v, want a VersionError", err)
 		}
 	}
 }
@@ -219,7 +220,7 @@ func FuzzDecode(f *testing.F) {
 		var foreign *VersionError
 		if err != nil {
 			if !errors.As(err, &damaged) && !errors.As(err, &foreign) {
-				t.Fatalf("error of no kind: %v", err)
+				t.Fatalf("Decode error = %v, want a CorruptError or a VersionError", err)
 			}
 			return
 		}

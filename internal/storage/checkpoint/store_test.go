@@ -63,15 +63,15 @@ func wantLoad(t *testing.T, fsys vfs.FS, want ...base.Index) {
 func TestWriteLoadPurge(t *testing.T) {
 	root := filepath.ToSlash(t.TempDir())
 	if name, err := Write(vfs.OS{}, root, sample(0xabc)); err != nil || name != "0000000000000abc.ckpt" {
-		t.Fatalf("%q %v", name, err)
+		t.Fatalf("Write = %q, %v; want \"0000000000000abc.ckpt\", nil", name, err)
 	}
 	m := newDisk(t)
 	_, _, err := Load(m, dir, zap.NewNop())
 	if !errors.Is(err, ErrNone) {
-		t.Fatalf("empty directory: %v", err)
+		t.Fatalf("Load of an empty directory: error = %v, want ErrNone", err)
 	}
 	if _, _, err := Load(m, "/none", zap.NewNop()); !errors.Is(err, ErrNone) {
-		t.Fatalf("missing directory: %v", err)
+		t.Fatalf("Load of a missing directory: error = %v, want ErrNone", err)
 	}
 	for _, applied := range []base.Index{5, 300, 20} {
 		mustWrite(t, m, applied)
@@ -111,11 +111,11 @@ func TestLoadPassesOverADamagedOne(t *testing.T) {
 	newest, older, err := Load(m, dir, zap.New(core))
 	must(t, err)
 	if newest.Applied != 2 || len(older) != 1 {
-		t.Fatalf("loaded %d and %d older", newest.Applied, len(older))
+		t.Fatalf("Load returned checkpoint %d and %d older ones, want 2 and 1", newest.Applied, len(older))
 	}
 	entries := logs.All()
 	if len(entries) != 1 || entries[0].ContextMap()["file"] != dir+"/0000000000000003.ckpt" {
-		t.Fatalf("logged %v", entries)
+		t.Fatalf("log entries = %v, want one that names checkpoint 3", entries)
 	}
 	// The damaged checkpoint was renamed, so Purge keeps two valid checkpoints.
 	must(t, Purge(m, dir, 2))
@@ -134,10 +134,10 @@ func TestLoadNamesAllWhenNoneIsGood(t *testing.T) {
 	var damaged *CorruptError
 	if !errors.As(err, &damaged) || errors.Is(err, ErrNone) ||
 		!strings.Contains(err.Error(), FileName(1)) || !strings.Contains(err.Error(), FileName(2)) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("Load error = %v, want a CorruptError that names both files", err)
 	}
 	if indexes, err := List(m, dir); err != nil || len(indexes) != 2 {
-		t.Fatalf("evidence was moved: %v %v", indexes, err)
+		t.Fatalf("List = %v, %v; want both damaged checkpoints still in place", indexes, err)
 	}
 }
 
@@ -147,7 +147,7 @@ func TestLoadRejectsAWrongName(t *testing.T) {
 	must(t, m.Rename(dir+"/"+FileName(1), dir+"/"+FileName(2)))
 	var damaged *CorruptError
 	if _, _, err := Load(m, dir, zap.NewNop()); !errors.As(err, &damaged) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("Load error = %v, want a CorruptError", err)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestLoadStopsAtANewerFormat(t *testing.T) {
 	must(t, vfs.WriteFile(m, dir+"/"+FileName(2), b))
 	var foreign *VersionError
 	if _, _, err := Load(m, dir, zap.NewNop()); !errors.As(err, &foreign) || !strings.Contains(err.Error(), FileName(2)) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("Load error = %v, want a VersionError that names checkpoint 2", err)
 	}
 	mustWrite(t, m, 3) // it is ignored if there is a newer one of this version
 	wantLoad(t, m, 3, 1)
@@ -181,7 +181,7 @@ func TestLoadSurvivesAReadError(t *testing.T) {
 	wantLoad(t, f, 1) // it is no error if it cannot be renamed
 	f.Inject(memfs.Rule{Op: memfs.OpList, Err: errDisk})
 	if _, _, err := Load(f, dir, zap.NewNop()); !errors.Is(err, errDisk) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("Load error = %v, want the injected error", err)
 	}
 }
 
@@ -197,7 +197,7 @@ func TestWriteReportsEveryFailure(t *testing.T) {
 			mustWrite(t, f, 1)
 			f.Inject(memfs.Rule{Op: op, Err: errDisk, Short: 100})
 			if _, err := Write(f, dir, sample(2)); !errors.Is(err, errDisk) {
-				t.Fatalf("got %v", err)
+				t.Fatalf("Write error = %v, want the injected error", err)
 			}
 			f.Clear()
 			after := m.CrashClone(memfs.CrashLose, 0)
@@ -221,7 +221,7 @@ func TestPurgeReportsFailures(t *testing.T) {
 		mustWrite(t, f, 2)
 		f.Inject(memfs.Rule{Op: op, Err: errDisk})
 		if err := Purge(f, dir, 1); !errors.Is(err, errDisk) {
-			t.Fatalf("%v: got %v", op, err)
+			t.Fatalf("fault in %v: Purge = %v, want the injected error", op, err)
 		}
 	}
 }
@@ -233,12 +233,12 @@ func TestFullDisk(t *testing.T) {
 	must(t, Reserve(m, dir, 4096)) // less than there is already
 	m.SetQuota(m.UsedBytes())
 	if err := Reserve(m, dir, 1<<20); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("reserved on a full disk: %v", err)
+		t.Fatalf("Reserve on a full disk = %v, want ErrNoSpace", err)
 	}
 	mustWrite(t, m, 2) // into the reserved space
 	m.SetQuota(m.UsedBytes())
 	if _, err := Write(m, dir, sample(3)); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("Write on a full disk: error = %v, want ErrNoSpace", err)
 	}
 	wantLoad(t, m, 2, 1)
 	must(t, Purge(m, dir, 1))
@@ -258,7 +258,7 @@ func TestCrashAtEveryStep(t *testing.T) {
 			return
 		}
 		if err != nil {
-			t.Fatalf("before call %d (%v), %v seed %d: %v", n, op, mode, seed, err)
+			t.Fatalf("crash before call %d (%v), mode %v, seed %d: recovery failed: %v", n, op, mode, seed, err)
 		}
 		for _, c := range append([]*Checkpoint{newest}, older...) {
 			if !c.Equal(sample(c.Applied)) {
@@ -288,6 +288,6 @@ func TestCrashAtEveryStep(t *testing.T) {
 		must(t, Purge(m, dir, 2))
 	}
 	if m.Ops() < 30 {
-		t.Fatalf("only %d calls were cut off", m.Ops())
+		t.Fatalf("the test covered %d file system calls, want at least 30", m.Ops())
 	}
 }

@@ -66,7 +66,7 @@ func TestWholeFiles(t *testing.T) {
 		want := text(n)
 		write(t, files, "f", want, r)
 		if got, err := vfs.ReadFile(files, "f", int64(n)); err != nil || !bytes.Equal(got, want) {
-			t.Fatalf("%d bytes: read %d bytes, error %v", n, len(got), err)
+			t.Fatalf("ReadFile did not return the %d bytes written: got %d bytes, error %v", n, len(got), err)
 		}
 		raw, err := vfs.ReadFile(disk, "f", 1<<30)
 		if err != nil {
@@ -83,7 +83,8 @@ func TestWholeFiles(t *testing.T) {
 			off, b := r.IntN(n+1), make([]byte, r.IntN(2*piece))
 			got, err := f.ReadAt(b, int64(off))
 			if end := min(off+len(b), n); !bytes.Equal(b[:got], want[off:end]) || (err == io.EOF) != (off+len(b) > n) {
-				t.Fatalf("%d bytes: read %d of %d at %d, error %v", n, got, len(b), off, err)
+				t.Fatalf("file of %d bytes: ReadAt returned the wrong result: %d of %d bytes at %d, error %v",
+					n, got, len(b), off, err)
 			}
 		}
 		if err := f.Close(); err != nil {
@@ -104,7 +105,7 @@ func TestPlaintext(t *testing.T) {
 			}
 			for _, fsys := range []vfs.FS{disk, files, encryption.FS{FS: disk, Keys: keysOf(1, 1)}} {
 				if got, err := vfs.ReadFile(fsys, "f", 1<<20); err != nil || !bytes.Equal(got, want) {
-					t.Fatalf("read %d of %d bytes, error %v", len(got), len(want), err)
+					t.Fatalf("ReadFile returned %d bytes, want the %d written (error: %v)", len(got), len(want), err)
 				}
 			}
 		}
@@ -121,7 +122,7 @@ func TestReservedSpace(t *testing.T) {
 	}
 	reserved, err := disk.Stat("f")
 	if err != nil || reserved.Size < 3*piece {
-		t.Fatalf("%d bytes are reserved, error %v", reserved.Size, err)
+		t.Fatalf("%d bytes are reserved (error: %v), want at least %d", reserved.Size, err, 3*piece)
 	}
 	want := text(3 * piece)
 	f, err = files.OpenReadWrite("f")
@@ -135,7 +136,7 @@ func TestReservedSpace(t *testing.T) {
 		t.Errorf("%d bytes were reserved for a file of %d, error %v", reserved.Size, used.Size, err)
 	}
 	if got, err := vfs.ReadFile(files, "f", 1<<20); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("read %d bytes, error %v", len(got), err)
+		t.Errorf("ReadFile returned %d bytes, %v; want the %d bytes written", len(got), err, len(want))
 	}
 }
 
@@ -154,13 +155,13 @@ func TestErrors(t *testing.T) {
 	}
 	var missing *encryption.MissingKeyError
 	if err := read(nil); !errors.As(err, &missing) || missing.Number != 2 || missing.Known {
-		t.Errorf("without keys: %v", err)
+		t.Errorf("read without keys = %v, want a MissingKeyError for unknown key 2", err)
 	}
 	if err := read(keysOf(1, 1)); !errors.As(err, &missing) || missing.Number != 2 || !missing.Known {
-		t.Errorf("with an older keyring: %v", err)
+		t.Errorf("read with an older keyring = %v, want a MissingKeyError for key 2 with Known set", err)
 	}
 	if err := read(keysOf(9, 1, 2)); !errors.Is(err, encryption.ErrWrongKey) {
-		t.Errorf("with the keys of another member: %v", err)
+		t.Errorf("read with another member's keys = %v, want ErrWrongKey", err)
 	}
 	number, keyring, err := encryption.ReadKeyring(disk, "f")
 	if err != nil || number != 2 || string(keyring) != "keyring of 1" {
@@ -177,13 +178,13 @@ func TestErrors(t *testing.T) {
 		}
 		var format *encryption.FormatError
 		if err := read(own); !errors.As(err, &format) || !format.Damaged {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: read = %v, want a FormatError with Damaged set", what, err)
 		}
 	}
 	for at := len("KEELCRYP") + 4; at < len(good); at += 1 + at/64*97 {
 		damaged(fmt.Sprintf("byte %d", at), func(b []byte) []byte { b[at] ^= 4; return b })
 		if err := encryption.Verify(disk, "f"); err == nil {
-			t.Errorf("Verify does not find byte %d", at)
+			t.Errorf("Verify did not detect damage to byte %d", at)
 		}
 	}
 	begin := len(good) - 3*(piece+32)
@@ -216,13 +217,13 @@ func TestFileKeyOfAnotherFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := again.Decrypt(nil, b, []byte("4")); err != nil || string(got) != "a value" {
-		t.Errorf("%q, error %v", got, err)
+		t.Errorf("Decrypt = %q, %v; want \"a value\", nil", got, err)
 	}
 	if _, err := again.Decrypt(nil, b, []byte("5")); !errors.Is(err, encryption.ErrChanged) {
-		t.Errorf("at another position: %v", err)
+		t.Errorf("Decrypt at another position: error = %v, want ErrChanged", err)
 	}
 	if _, err := two.Decrypt(nil, b, []byte("4")); !errors.Is(err, encryption.ErrChanged) {
-		t.Errorf("in another file: %v", err)
+		t.Errorf("Decrypt in another file: error = %v, want ErrChanged", err)
 	}
 	if _, err := keys.OpenFile([]byte("two"), info); err == nil {
 		t.Error("the Info is accepted with another header")
@@ -239,7 +240,7 @@ func TestOutdated(t *testing.T) {
 	}{{2, 1, 0, true}, {2, 1, 1, false}, {2, 2, 1, true}, {2, 2, 2, false}, {0, 0, 0, false}, {0, 0, 2, true}} {
 		keys.Set([]encryption.DataKey{{Number: 1}, {Number: 2}}, c.current, c.oldest, nil)
 		if got := keys.Outdated(c.number); got != c.want {
-			t.Errorf("%+v: %v", c, got)
+			t.Errorf("%+v: Outdated = %v, want %v", c, got, c.want)
 		}
 	}
 }
@@ -262,7 +263,7 @@ func FuzzOpen(f *testing.F) {
 		}
 		got, err := vfs.ReadFile(files, "f", 1<<30)
 		if err == nil && len(got) > len(b) {
-			t.Errorf("%d bytes from %d", len(got), len(b))
+			t.Errorf("ReadFile returned %d bytes, more than the %d in the file", len(got), len(b))
 		}
 		if _, _, err := encryption.ReadKeyring(disk, "f"); errors.Is(err, fs.ErrNotExist) {
 			t.Error(err)
@@ -279,7 +280,7 @@ func TestReadErrorIsNoDamage(t *testing.T) {
 		disk.Clear()
 		disk.Inject(memfs.Rule{Op: memfs.OpRead, Nth: nth, Err: cause})
 		if _, _, err := encryption.ReadKeyring(disk, "f"); !errors.Is(err, cause) {
-			t.Errorf("read %d fails: %v", nth, err)
+			t.Errorf("ReadKeyring with read %d failing: error = %v, want the injected error", nth, err)
 		}
 	}
 }

@@ -30,10 +30,11 @@ func TestAhead(t *testing.T) {
 		n, err := a.ReadAt(b, off)
 		want := min(int64(len(b)), int64(len(data))-off)
 		if int64(n) != want || (err != nil) != (n < len(b)) || err != nil && !errors.Is(err, io.EOF) {
-			t.Fatalf("read %d: %d bytes at %d: %d, %v", i, len(b), off, n, err)
+			t.Fatalf("read %d: ReadAt of %d bytes at %d = %d, %v; want %d, and EOF only if short",
+				i, len(b), off, n, err, want)
 		}
 		if !bytes.Equal(b[:n], data[off:off+int64(n)]) {
-			t.Fatalf("read %d: %d bytes at %d are others", i, len(b), off)
+			t.Fatalf("read %d: ReadAt of %d bytes at %d returned the wrong data", i, len(b), off)
 		}
 		off += int64(n)
 		if off == int64(len(data)) {
@@ -48,13 +49,13 @@ func TestAhead(t *testing.T) {
 		}
 	}
 	if file.calls > 5 {
-		t.Errorf("%d calls for %d bytes", file.calls, len(data))
+		t.Errorf("got %d reads of the file for %d bytes, want at most 5", file.calls, len(data))
 	}
 	broken := errors.New("broken")
 	a = &aheadReader{f: &countedReader{err: broken}}
 	for range 2 {
 		if _, err := a.ReadAt(make([]byte, 10), a.end); !errors.Is(err, broken) {
-			t.Errorf("%v", err)
+			t.Errorf("ReadAt error = %v, want the injected error", err)
 		}
 	}
 }

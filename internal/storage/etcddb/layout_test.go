@@ -94,7 +94,7 @@ func holds(t *testing.T, c *Content, want []string) {
 		counted++
 		line := fmt.Sprintf("%s %x = %x", bucket, k, v)
 		if !rest[line] {
-			t.Fatalf("it has %.100s", line)
+			t.Fatalf("the database has an unexpected entry: %.100s", line)
 		}
 	}
 	db := opened(t, name)
@@ -103,11 +103,11 @@ func holds(t *testing.T, c *Content, want []string) {
 			var last []byte
 			return b.ForEach(func(k, v []byte) error {
 				if bytes.Compare(last, k) >= 0 {
-					t.Fatalf("%s: %x follows %x", bucket, k, last)
+					t.Fatalf("bucket %s: key %x follows %x, want ascending keys", bucket, k, last)
 				}
 				last = k
 				if !bytes.Equal(b.Get(k), v) {
-					t.Fatalf("%s: %x is not found", bucket, k)
+					t.Fatalf("bucket %s: Get(%x) differs from the value that ForEach returned", bucket, k)
 				}
 				one(string(bucket), k, v)
 				return nil
@@ -115,7 +115,7 @@ func holds(t *testing.T, c *Content, want []string) {
 		})
 	})
 	if counted != len(want) {
-		t.Fatalf("bbolt finds %d entries of %d", counted, len(want))
+		t.Fatalf("bbolt found %d entries, want %d", counted, len(want))
 	}
 	counted = 0
 	var bucket string
@@ -125,14 +125,14 @@ func holds(t *testing.T, c *Content, want []string) {
 		return nil
 	}, func(k, v []byte) error { one(bucket, k, v); return nil })
 	if err != nil || counted != len(want) {
-		t.Fatalf("our reader finds %d entries of %d, %v", counted, len(want), err)
+		t.Fatalf("our reader found %d entries, want %d (error: %v)", counted, len(want), err)
 	}
 	if info, err := os.Stat(name); err != nil || info.Size() != size {
-		t.Errorf("%d bytes are in use, %v, %v", size, info, err)
+		t.Errorf("want a file of %d bytes, but Stat = %v, %v", size, info, err)
 	}
 	const all = "alarm auth authRoles authUsers cluster key lease members members_removed meta"
 	if got := strings.Join(buckets, " "); got != all {
-		t.Errorf("buckets %s", got)
+		t.Errorf("buckets = %q, want %q", got, all)
 	}
 }
 

@@ -161,7 +161,7 @@ func TestReadAged(t *testing.T) {
 	})
 	must(t, db.Close())
 	if got := collect(t, &mustRead(t, vfs.OS{}, name).Content); !reflect.DeepEqual(got, want) {
-		t.Fatalf("%d records, bbolt finds %d, or others", len(got), len(want))
+		t.Fatalf("the records differ from those that bbolt reads: got %d, want %d", len(got), len(want))
 	}
 }
 
@@ -200,7 +200,7 @@ func TestReadMeta(t *testing.T) {
 		c := bytes.Clone(b)
 		c[damaged+20] ^= 1
 		if err := readAll(c); err != nil && damaged == 0 {
-			t.Errorf("meta page at %d: %v", damaged, err)
+			t.Errorf("reading with a damaged meta page at %d failed: %v", damaged, err)
 		}
 	}
 	c := bytes.Clone(b)
@@ -213,7 +213,7 @@ func TestReadMeta(t *testing.T) {
 		"one page": b[:4096],
 	} {
 		if err := readAll(b); !errors.Is(err, ErrFormat) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: error = %v, want ErrFormat", what, err)
 		}
 	}
 }

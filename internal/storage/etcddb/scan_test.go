@@ -40,7 +40,8 @@ func TestScan(t *testing.T) {
 		return nil
 	})
 	if err != nil || scanned != size || len(got) != len(want) {
-		t.Fatalf("%v, %d bytes of %d, %d entries of %d", err, scanned, size, len(got), len(want))
+		t.Fatalf("Scan returned %v after %d bytes, want %d; got %d entries, want %d",
+			err, scanned, size, len(got), len(want))
 	}
 	for i := range want {
 		if got[i] != want[i] {
@@ -50,7 +51,7 @@ func TestScan(t *testing.T) {
 	enough := errors.New("enough")
 	stop := func(string) error { return enough }
 	if _, err := Scan(vfs.OS{}, filepath.ToSlash(name), stop, nil); !errors.Is(err, enough) {
-		t.Errorf("a visitor that gives up: %v", err)
+		t.Errorf("Scan with a failing visitor: error = %v, want the visitor's error", err)
 	}
 }
 
@@ -60,7 +61,7 @@ func TestLock(t *testing.T) {
 	db, err := bolt.Open(name, 0o600, nil)
 	must(t, err)
 	if _, err := Lock(name, time.Millisecond); !errors.Is(err, ErrBusy) {
-		t.Errorf("with a writer: %v", err)
+		t.Errorf("Lock while a writer has the file = %v, want ErrBusy", err)
 	}
 	must(t, db.Close())
 	lock, err := Lock(name, time.Second)
@@ -77,11 +78,11 @@ func TestParseRevision(t *testing.T) {
 	for _, tombstone := range []bool{false, true} {
 		b := base.AppendRevision(nil, base.Revision{Main: 7, Sub: 9}, tombstone)
 		if rev, dead, err := ParseRevision(b); err != nil || rev.Main != 7 || rev.Sub != 9 || dead != tombstone {
-			t.Errorf("%x: %v %t %v", b, rev, dead, err)
+			t.Errorf("ParseRevision(%x) = %v, %t, %v; want revision 7.9, %t, nil", b, rev, dead, err, tombstone)
 		}
 		binary.BigEndian.PutUint64(b, 1<<63)
 		if _, _, err := ParseRevision(b); err == nil {
-			t.Errorf("%x is taken", b)
+			t.Errorf("ParseRevision(%x) succeeded, want an error", b)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func encoded(t testing.TB, c *Content) []byte {
 	var b bytes.Buffer
 	must(t, p.Write(t.Context(), &b))
 	if int64(b.Len()) != p.Bytes() {
-		t.Fatalf("%d bytes written, %d planned", b.Len(), p.Bytes())
+		t.Fatalf("Write wrote %d bytes, want the planned %d", b.Len(), p.Bytes())
 	}
 	return b.Bytes()
 }
@@ -109,7 +109,7 @@ func TestWrite(t *testing.T) {
 			}
 			for k, v := range pairs {
 				if got := b.Get([]byte(k)); got == nil || string(got) != v {
-					t.Errorf("%s %q = %q, want %q", bucket, k, got, v)
+					t.Errorf("bucket %s: Get(%q) = %q, want %q", bucket, k, got, v)
 				}
 			}
 		}
@@ -133,7 +133,7 @@ func TestNeverCompacted(t *testing.T) {
 	_ = opened(t, written(t, c)).View(func(tx *bolt.Tx) error {
 		for bucket, key := range map[string]string{"meta": "scheduledCompactRev", "cluster": "clusterVersion"} {
 			if tx.Bucket([]byte(bucket)).Get([]byte(key)) != nil {
-				t.Errorf("%s has %s", bucket, key)
+				t.Errorf("bucket %s has key %s, want it absent", bucket, key)
 			}
 		}
 		return nil
@@ -175,7 +175,7 @@ func TestGoesOn(t *testing.T) {
 	}
 	_ = db.View(func(tx *bolt.Tx) error {
 		if n := tx.Bucket([]byte("key")).Stats().KeyN; n < 2500+3000/7 || n > 2500+3000/7+5 {
-			t.Errorf("%d records", n)
+			t.Errorf("the key bucket has %d records, want %d to %d", n, 2500+3000/7, 2500+3000/7+5)
 		}
 		return nil
 	})
@@ -196,7 +196,8 @@ func TestDense(t *testing.T) {
 		must(t, err)
 		net := int64(n * (size + entryBytes + base.RevisionBytes))
 		if p.Bytes() > net+net/7 {
-			t.Errorf("values of %d bytes: %d bytes for %d", size, p.Bytes(), net)
+			t.Errorf("values of %d bytes: the file has %d bytes for %d of data, want at most 1/7 overhead",
+				size, p.Bytes(), net)
 		}
 		allocs := testing.AllocsPerRun(1, func() {
 			if err := p.Write(t.Context(), io.Discard); err != nil {
@@ -204,7 +205,8 @@ func TestDense(t *testing.T) {
 			}
 		})
 		if pages := float64(p.Bytes() / pageBytes); allocs > pages+200 {
-			t.Errorf("values of %d bytes: %v allocations for %v pages", size, allocs, pages)
+			t.Errorf("values of %d bytes: %v allocations for %v pages, want at most one per page plus 200",
+				size, allocs, pages)
 		}
 	}
 }
@@ -215,17 +217,17 @@ func TestWriteFails(t *testing.T) {
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := NewPlan(gone, sample()); !errors.Is(err, context.Canceled) {
-		t.Errorf("cancelled: %v", err)
+		t.Errorf("NewPlan error = %v, want context.Canceled", err)
 	}
 	c := sample()
 	p, err := NewPlan(t.Context(), c)
 	must(t, err)
 	if err := p.Write(gone, io.Discard); !errors.Is(err, context.Canceled) {
-		t.Errorf("cancelled: %v", err)
+		t.Errorf("Write error = %v, want context.Canceled", err)
 	}
 	for after := range 4 {
 		if err := p.Write(t.Context(), &fullAfter{left: after}); !errors.Is(err, io.ErrShortWrite) {
-			t.Errorf("full after %d writes: %v", after, err)
+			t.Errorf("Write to a writer that is full after %d writes = %v, want io.ErrShortWrite", after, err)
 		}
 	}
 	c.Records = records(4000, 50)
@@ -238,7 +240,7 @@ func TestWriteFails(t *testing.T) {
 		return broken
 	}
 	if _, err := NewPlan(t.Context(), c); !errors.Is(err, broken) {
-		t.Errorf("broken source: %v", err)
+		t.Errorf("NewPlan with a failing source: error = %v, want the injected error", err)
 	}
 	for _, size := range []int{10, 2000} { // inline, and in pages
 		c.Records = func(yield func(base.Revision, bool, []byte) bool) error {
@@ -246,7 +248,7 @@ func TestWriteFails(t *testing.T) {
 			return nil
 		}
 		if _, err := NewPlan(t.Context(), c); !errors.Is(err, errOrder) {
-			t.Errorf("records out of order: %v", err)
+			t.Errorf("NewPlan with records out of order: error = %v, want errOrder", err)
 		}
 	}
 	for _, e := range []AuthEntry{
@@ -279,7 +281,7 @@ func TestConfState(t *testing.T) {
 		`{"voters":[1],"learners":[9],"auto_leave":false}`: {{1}, {9}},
 	} {
 		if got, err := ConfState(in[0], in[1]); err != nil || string(got) != want {
-			t.Errorf("%s, %v; want %s", got, err, want)
+			t.Errorf("ConfState = %s, %v; want %s, nil", got, err, want)
 		}
 	}
 }

@@ -217,7 +217,7 @@ func BenchmarkScan(b *testing.B) {
 			n := 0
 			err := v.Scan(base.Revision{}, base.Revision{Main: 1 << 40}, func(Record) bool { n++; return true })
 			if err != nil || n != 200_000 {
-				b.Fatal(n, err)
+				b.Fatalf("Scan visited %d records (error: %v), want 200000", n, err)
 			}
 		}
 		b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/200_000, "ns/record")
@@ -262,7 +262,7 @@ func BenchmarkOpenAndMetasMillion(b *testing.B) {
 				func(batch []Meta) error { n += len(batch); return nil },
 			); err != nil ||
 				n != 1_000_000 {
-				b.Fatal(n, err)
+				b.Fatalf("got metadata for %d records (error: %v), want 1000000", n, err)
 			}
 		}
 	})
@@ -317,7 +317,7 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 		}
 	})
 	if n > 20 { // tail buffers and growing position tables
-		t.Errorf("%v allocations in 10000 appends", n)
+		t.Errorf("10000 appends allocate %v times, want at most 20", n)
 	}
 	must(t, l.Close())
 }

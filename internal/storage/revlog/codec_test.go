@@ -26,7 +26,7 @@ func TestManifestEncoding(t *testing.T) {
 	b := m.AppendTo([]byte("before"))[len("before"):]
 	got, err := ParseManifest(b)
 	if err != nil || !reflect.DeepEqual(got, m) {
-		t.Fatalf("%+v, %v", got, err)
+		t.Fatalf("ParseManifest = %+v, %v; want %+v, nil", got, err, m)
 	}
 	for n := range b {
 		if _, err := ParseManifest(b[:n]); err == nil {
@@ -54,7 +54,7 @@ func TestManifestEncoding(t *testing.T) {
 		bad.Segments = append([]SegmentInfo(nil), m.Segments...)
 		change(&bad)
 		if _, err := ParseManifest(bad.AppendTo(nil)); err == nil {
-			t.Errorf("%s: accepted", what)
+			t.Errorf("%s: ParseManifest succeeded, want an error", what)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func FuzzParseManifest(f *testing.F) {
 		}
 		again, err := ParseManifest(m.AppendTo(nil))
 		if err != nil || !reflect.DeepEqual(m, again) {
-			t.Fatalf("%+v becomes %+v, %v", m, again, err)
+			t.Fatalf("round trip of %+v = %+v, %v; want it unchanged", m, again, err)
 		}
 	})
 }
@@ -130,11 +130,11 @@ func FuzzRecord(f *testing.F) {
 		var again Record
 		must(t, openRecord(seal(r.Meta, r.KV), &again))
 		if again.KV == nil || !bytes.Equal(again.KV, r.KV) || !bytes.Equal(again.Key, r.Key) {
-			t.Fatalf("%+v becomes %+v", r, again)
+			t.Fatalf("round trip of %+v = %+v, want the same key and value", r, again)
 		}
 		r.Key, again.Key = nil, nil
 		if !reflect.DeepEqual(r.Meta, again.Meta) {
-			t.Fatalf("%+v becomes %+v", r, again)
+			t.Fatalf("round trip of %+v = %+v, want the same metadata", r, again)
 		}
 	})
 }

@@ -76,7 +76,7 @@ func (m *model) flip(opts Options, disk *memfs.Mem, man Manifest, info SegmentIn
 		m.damage(err, name, at, what)
 		return
 	case err != nil:
-		m.t.Fatalf("%s: %v", what, err)
+		m.t.Fatalf("%s: unexpected error: %v", what, err)
 	}
 	// Open reads no values, so damage to them is found by reading.
 	v := l.Publish()
@@ -93,7 +93,7 @@ func (m *model) flip(opts Options, disk *memfs.Mem, man Manifest, info SegmentIn
 	}
 	// The cipher does not check the checksum of an encrypted record. Walk does.
 	if sum := opts.Keys != nil && off < at+4; found == sum {
-		m.t.Fatalf("%s: noticed by reading: %v", what, found)
+		m.t.Fatalf("%s: damage detected by reading = %v, want %v", what, found, !sum)
 	}
 	if found {
 		m.damage(v.Scan(base.Revision{}, base.Revision{Main: m.main + 1}, func(r Record) bool {
@@ -112,14 +112,14 @@ func (m *model) flip(opts Options, disk *memfs.Mem, man Manifest, info SegmentIn
 func (m *model) sidecarRepaired(l *Log, err error, disk *memfs.Mem, man Manifest, info SegmentInfo, what string) {
 	m.t.Helper()
 	if err != nil {
-		m.t.Fatalf("%s: %v", what, err)
+		m.t.Fatalf("%s: error = %v, want the sidecar to be repaired", what, err)
 	}
 	m.checkMetas2(l)
 	if _, err := readSidecar(disk, "log", info, l.mu.onDisk[info.ID].key); err != nil {
 		m.t.Fatalf("%s: the sidecar is not made again: %v", what, err)
 	}
 	if err := l.SyncTo(l.Capture()); err != nil {
-		m.t.Fatalf("%s: %v", what, err)
+		m.t.Fatalf("%s: SyncTo failed: %v", what, err)
 	}
 	if err := l.Close(); err != nil {
 		m.t.Fatal(err)
@@ -153,10 +153,10 @@ func (m *model) damage(err error, name string, off int64, what string) {
 	m.t.Helper()
 	var damage *CorruptError
 	if !errors.As(err, &damage) {
-		m.t.Fatalf("%s: reported as %v", what, err)
+		m.t.Fatalf("%s: error = %v, want a CorruptError", what, err)
 	}
 	if damage.File != name || damage.Offset != off {
-		m.t.Fatalf("%s: reported as %v, not at %d", what, err, off)
+		m.t.Fatalf("%s: error = %v, want damage at offset %d of %s", what, err, off, name)
 	}
 }
 
@@ -240,14 +240,14 @@ func testTruncatedMapping(t *testing.T, keys *encryption.Keys) {
 	_, err := v.Get(src.tab.last())
 	var damage *CorruptError
 	if !errors.As(err, &damage) || damage.File != src.file.name {
-		t.Fatalf("reading a page that is gone: %v", err)
+		t.Fatalf("Get from a missing page: error = %v, want a CorruptError for the segment", err)
 	}
 	if _, err := v.Get(src.tab.first()); err != nil {
-		t.Fatalf("reading a page that is there: %v", err)
+		t.Fatalf("Get from an intact page failed: %v", err)
 	}
 	all, err := v.GetAll(nil, []base.Revision{src.tab.first(), src.tab.last(), src.tab.first()})
 	if !errors.As(err, &damage) || damage.File != src.file.name || len(all) != 1 {
-		t.Fatalf("reading both: %d records, %v", len(all), err)
+		t.Fatalf("GetAll returned %d records, %v; want 1 and a CorruptError for %s", len(all), err, src.file.name)
 	}
 	v.Release()
 	must(t, m.log.Close())

@@ -202,11 +202,11 @@ func (s *crashStory) verify(c checkpoint, disk *memfs.Mem, when string) {
 	opts.FS = disk
 	man, err := ParseManifest(c.coded)
 	if err != nil {
-		s.t.Fatalf("seed %d: %s: %v", s.seed, when, err)
+		s.t.Fatalf("seed %d: %s: ParseManifest failed: %v", s.seed, when, err)
 	}
 	l, err := Open(opts, man)
 	if err != nil {
-		s.t.Fatalf("seed %d: %s: %v", s.seed, when, err)
+		s.t.Fatalf("seed %d: %s: Open failed: %v", s.seed, when, err)
 	}
 	m := &model{t: s.t, log: l, all: s.all, main: s.main}
 	v := l.Publish()
@@ -228,7 +228,7 @@ func (s *crashStory) verify(c checkpoint, disk *memfs.Mem, when string) {
 	}
 	s.verifyReclaim(m, c, when)
 	if err := l.Close(); err != nil {
-		s.t.Fatalf("seed %d: %s: close: %v", s.seed, when, err)
+		s.t.Fatalf("seed %d: %s: Close failed: %v", s.seed, when, err)
 	}
 }
 
@@ -240,18 +240,18 @@ func (s *crashStory) verifyReclaim(m *model, c checkpoint, when string) {
 	}
 	l := m.log
 	if err := l.Rotate(); err != nil {
-		s.t.Fatalf("seed %d: %s: %v", s.seed, when, err)
+		s.t.Fatalf("seed %d: %s: Rotate failed: %v", s.seed, when, err)
 	}
 	for more := true; more; {
 		var err error
 		if more, err = l.Reclaim(context.Background(), 0, nil); err != nil {
-			s.t.Fatalf("seed %d: %s: %v", s.seed, when, err)
+			s.t.Fatalf("seed %d: %s: Reclaim failed: %v", s.seed, when, err)
 		}
 	}
 	m.checkMetas(c.live)
 	man := l.Capture()
 	if err := l.SyncTo(man); err != nil {
-		s.t.Fatalf("seed %d: %s: %v", s.seed, when, err)
+		s.t.Fatalf("seed %d: %s: SyncTo failed: %v", s.seed, when, err)
 	}
 	l.Retain(man)
 	uses := keyUses(s.t, l)
@@ -264,14 +264,14 @@ func (s *crashStory) verifyReclaim(m *model, c checkpoint, when string) {
 	opts.FS = l.opts.FS.(*memfs.Mem).CrashClone(memfs.CrashRandom, s.seed)
 	next, err := Open(opts, man)
 	if err != nil {
-		s.t.Fatalf("seed %d: %s: %v", s.seed, when, err)
+		s.t.Fatalf("seed %d: %s: Open after the second crash failed: %v", s.seed, when, err)
 	}
 	after := &model{t: s.t, log: next, all: s.all, main: s.main}
 	v := next.Publish()
 	after.check(v, c.live)
 	v.Release()
 	if err := next.Close(); err != nil {
-		s.t.Fatalf("seed %d: %s: close: %v", s.seed, when, err)
+		s.t.Fatalf("seed %d: %s: Close failed: %v", s.seed, when, err)
 	}
 }
 
@@ -312,7 +312,7 @@ func (s *crashStory) reopen() {
 		s.t.Fatal(err)
 	}
 	if s.log, err = Open(s.opts, man); err != nil {
-		s.t.Fatalf("seed %d: %v", s.seed, err)
+		s.t.Fatalf("seed %d: Open failed: %v", s.seed, err)
 	}
 }
 
@@ -437,7 +437,7 @@ func TestWrittenDuringSync(t *testing.T) {
 		func(string, int64, Record) error { n++; return nil },
 	)
 	if err != nil || n != len(m.revs) {
-		t.Errorf("%d of %d records are left, %v", n, len(m.revs), err)
+		t.Errorf("got %d records, want %d (error: %v)", n, len(m.revs), err)
 	}
 	must(t, m.log.Close())
 }

@@ -38,7 +38,7 @@ func TestLive(t *testing.T) {
 	live := l.Live()
 	for rev, is := range want {
 		if live(rev) != is {
-			t.Errorf("%v is live: %v", rev, !is)
+			t.Errorf("live(%v) = %v, want %v", rev, !is, is)
 		}
 	}
 }

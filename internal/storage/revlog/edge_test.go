@@ -74,7 +74,7 @@ func TestAppendOutOfOrderPanics(t *testing.T) {
 		func() {
 			defer func() {
 				if recover() == nil {
-					t.Errorf("revision %v was taken after %v", rev, ok.Rev)
+					t.Errorf("appending revision %v after %v did not panic", rev, ok.Rev)
 				}
 			}()
 			_, _ = l.Append(&Meta{Rev: rev}, nil)
@@ -144,10 +144,10 @@ func TestViewsOutliveClose(t *testing.T) {
 		m.check(v, m.revs)
 		v.Release()
 		if err := m.log.Close(); !errors.Is(err, ErrClosed) {
-			t.Fatalf("closing twice: %v", err)
+			t.Fatalf("second Close() = %v, want ErrClosed", err)
 		}
 		if _, err := m.log.Append(&Meta{Rev: base.Revision{Main: m.main + 1}}, nil); !errors.Is(err, ErrClosed) {
-			t.Fatalf("Append after Close: %v", err)
+			t.Fatalf("Append after Close: error = %v, want ErrClosed", err)
 		}
 	})
 }
@@ -183,7 +183,8 @@ func TestConcurrentReaders(t *testing.T) {
 						n++
 						kv, err := v.Get(r.Rev)
 						if err != nil || !bytes.Equal(kv, r.KV) {
-							t.Errorf("Get(%v) during Scan: %v", r.Rev, err)
+							t.Errorf("Get(%v) during Scan failed or returned a different value (error: %v)",
+								r.Rev, err)
 						}
 						return err == nil
 					})
@@ -202,7 +203,7 @@ func TestConcurrentReaders(t *testing.T) {
 					t.Errorf("SyncTo: %v", err)
 				}
 				if _, err := ParseManifest(man.AppendTo(nil)); err != nil { // while records are marked
-					t.Errorf("manifest: %v", err)
+					t.Errorf("ParseManifest failed: %v", err)
 				}
 				m.log.Retain(man)
 				capturing.Store(false)
@@ -264,14 +265,14 @@ func TestWalkSeesWhatTheLogHolds(t *testing.T) {
 		i := 0
 		err := Walk(opts.FS, opts.Keys, opts.Dir, man, func(_ string, _ int64, r Record) error {
 			if r.Rev != m.revs[i] {
-				t.Fatalf("Walk yields %v, not %v", r.Rev, m.revs[i])
+				t.Fatalf("Walk yielded revision %v, want %v", r.Rev, m.revs[i])
 			}
 			m.same(r.Meta, r.KV, r.Rev)
 			i++
 			return nil
 		})
 		if err != nil || i != len(m.revs) {
-			t.Fatalf("Walk: %d of %d records, %v", i, len(m.revs), err)
+			t.Fatalf("Walk visited %d records, want %d (error: %v)", i, len(m.revs), err)
 		}
 		enough := errors.New("enough")
 		if err := Walk(
@@ -284,7 +285,7 @@ func TestWalkSeesWhatTheLogHolds(t *testing.T) {
 			err,
 			enough,
 		) {
-			t.Fatalf("Walk whose consumer gives up: %v", err)
+			t.Fatalf("Walk with a failing callback = %v, want the callback's error", err)
 		}
 		man.Segments[0].Records++
 		var damage *CorruptError
@@ -298,7 +299,7 @@ func TestWalkSeesWhatTheLogHolds(t *testing.T) {
 			err,
 			&damage,
 		) {
-			t.Fatalf("Walk with another manifest: %v", err)
+			t.Fatalf("Walk with another manifest = %v, want a CorruptError", err)
 		}
 	})
 }
@@ -312,7 +313,7 @@ func TestMetasStopsWithItsConsumer(t *testing.T) {
 		return enough
 	})
 	if batches != 1 || !errors.Is(err, enough) {
-		t.Fatalf("%d batches, %v", batches, err)
+		t.Fatalf("got %d batches and error %v, want 1 and the callback's error", batches, err)
 	}
 }
 

@@ -82,11 +82,11 @@ func TestConversion(t *testing.T) {
 		all := keyUses(t, m.log)
 		if st := m.log.Stats(); c.oldest == c.current &&
 			(len(all) != 1 || all[c.current].Files != st.Segments+spares || all[c.current].Bytes < st.Bytes) {
-			t.Errorf("%v: %v, the log has %+v", c, all, st)
+			t.Errorf("%v: key uses = %v, want the current key alone to cover the whole log: %+v", c, all, st)
 		}
 		for name, text := range contents(t, disk, opts.Dir) {
 			if c.current > 0 && strings.Contains(text, marker) {
-				t.Errorf("%v: %s has plaintext", c, name)
+				t.Errorf("%v: file %s contains plaintext", c, name)
 			}
 		}
 		v := m.log.Publish()
@@ -140,7 +140,7 @@ func TestOldSegmentsCount(t *testing.T) {
 	}
 	l.Retain(man)
 	if got, ok := keyUses(t, l)[1]; ok {
-		t.Errorf("at the end: %+v", got)
+		t.Errorf("key 1 is still in use at the end: %+v", got)
 	}
 	must(t, l.Close())
 }
@@ -187,13 +187,13 @@ func TestKeyErrors(t *testing.T) {
 			nil,
 		); !errors.As(err, &missing) || missing.Number != 2 || missing.Known ||
 			errors.As(err, &damage) {
-			t.Errorf("%s without keys: %v", what, err)
+			t.Errorf("%s without keys: error = %v, want a MissingKeyError for unknown key 2", what, err)
 		}
 		if err := read(disk, keysOf(1, 1)); !errors.As(err, &missing) || !missing.Known || errors.As(err, &damage) {
-			t.Errorf("%s with an older keyring: %v", what, err)
+			t.Errorf("%s with an older keyring: error = %v, want a MissingKeyError with Known set", what, err)
 		}
 		if err := read(disk, other); !errors.Is(err, encryption.ErrWrongKey) || errors.As(err, &damage) {
-			t.Errorf("%s with the keys of another member: %v", what, err)
+			t.Errorf("%s with another member's keys: error = %v, want ErrWrongKey", what, err)
 		}
 		if !maps.Equal(before, contents(t, disk, opts.Dir)) {
 			t.Fatalf("%s without the right key changed files", what)
@@ -213,10 +213,10 @@ func TestKeyErrors(t *testing.T) {
 			func(one, _ []byte) { one[200] ^= 1 },
 		); !errors.As(err, &damage) ||
 			damage.Reason != errRecordCRC.Error() {
-			t.Errorf("%s of a flipped bit: %v", what, err)
+			t.Errorf("%s with a flipped bit: error = %v, want a CorruptError for the record checksum", what, err)
 		}
 		if err := changed(func(one, two []byte) { copy(two, one[:headerBytes]) }); !errors.As(err, &damage) {
-			t.Errorf("%s of another header: %v", what, err)
+			t.Errorf("%s with another file's header: error = %v, want a CorruptError", what, err)
 		}
 		// The header is correct, but the records belong to another segment.
 		exchanged := func(one, two []byte) {
@@ -225,7 +225,7 @@ func TestKeyErrors(t *testing.T) {
 			copy(first, one[encryptedHeaderBytes:][:n])
 		}
 		if err := changed(exchanged); !errors.As(err, &damage) || damage.File != two {
-			t.Errorf("%s of exchanged records: %v", what, err)
+			t.Errorf("%s with swapped records: error = %v, want a CorruptError for %s", what, err, two)
 		}
 	}
 
@@ -233,7 +233,7 @@ func TestKeyErrors(t *testing.T) {
 	must(t, disk.Corrupt(two, 300, 1))
 	for what, keys := range map[string]*encryption.Keys{"no": nil, "wrong": other} {
 		if err := walk(disk, keys); !errors.As(err, &damage) || damage.File != two || encryption.IsKeyError(err) {
-			t.Errorf("Walk of a damaged segment with %s key: %v", what, err)
+			t.Errorf("Walk of a damaged segment with %s key = %v, want a CorruptError for that segment", what, err)
 		}
 	}
 }
@@ -262,7 +262,7 @@ func TestVerify(t *testing.T) {
 		}
 		sealed, active := man.Segments[0], man.Segments[len(man.Segments)-1]
 		if sealed.Records == 0 || active.Records == 0 {
-			t.Fatal("an empty segment")
+			t.Fatal("the first or last segment is empty, want records in both")
 		}
 		must(t, disk.Corrupt(segmentName(opts.Dir, active.ID), active.Bytes-1, 1))
 		if got, err := Verify(
@@ -270,13 +270,15 @@ func TestVerify(t *testing.T) {
 			opts.Dir,
 		); got.Records != want.Records-1 || !strings.Contains(got.Open, segmentName(opts.Dir, active.ID)) ||
 			err != nil {
-			t.Errorf("with a bad end: %+v, error %v", got, err)
+			t.Errorf("with a damaged tail: got %+v, %v; want %d records and the active segment named",
+				got, err, want.Records-1)
 		}
 		var damage *CorruptError
 		for _, off := range []int64{9, 200, sealed.Bytes - 1} {
 			must(t, disk.Corrupt(segmentName(opts.Dir, sealed.ID), off, 1))
 			if _, err := Verify(disk, opts.Dir); !errors.As(err, &damage) || damage.File != segmentName(opts.Dir, sealed.ID) {
-				t.Errorf("damage at %d: %v", off, err)
+				t.Errorf("Verify with damage at offset %d: error = %v, want a CorruptError for the sealed segment",
+					off, err)
 			}
 			must(t, disk.Corrupt(segmentName(opts.Dir, sealed.ID), off, 1))
 		}
@@ -327,14 +329,14 @@ func TestRotateEmptySegment(t *testing.T) {
 	setKeys(opts.Keys, 1, 1, 1)
 	must(t, l.Rotate())
 	if all := keyUses(t, l); all[0].Files != 1 || all[1].Files != 1+spares {
-		t.Errorf("%v", all)
+		t.Errorf("key uses = %v, want 1 plaintext file and %d under key 1", all, 1+spares)
 	}
 	next := l.Capture()
 	must(t, l.SyncTo(next))
 	l.Publish().Release()
 	l.Retain(next)
 	if all := keyUses(t, l); len(all) != 1 || len(next.Segments) != 1 {
-		t.Errorf("%v with %d segments", all, len(next.Segments))
+		t.Errorf("key uses = %v with %d segments, want one key and one segment", all, len(next.Segments))
 	}
 	must(t, l.Close())
 	l, err := Open(opts, next)
@@ -361,22 +363,22 @@ func FuzzEncryptedRecord(f *testing.F) {
 		}
 		n, peekErr := peekEncrypted(b)
 		if peekErr == nil && (n < 0 || n > len(b)) {
-			t.Fatalf("a payload of %d bytes in %d", n, len(b))
+			t.Fatalf("peekEncrypted = %d, which is out of range for a record of %d bytes", n, len(b))
 		}
 		var r Record
 		err := openStored(b, key, &r, nil)
 		if (err == nil) != bytes.Equal(b[min(4, len(b)):], good[4:]) {
-			t.Fatalf("%d bytes: %v", len(b), err)
+			t.Fatalf("openStored of %d bytes = %v, want success only for the original record", len(b), err)
 		}
 		if err == nil && (peekErr != nil || n != len(r.KV) || !bytes.Equal(r.KV, kv)) {
-			t.Fatalf("payload %q, the head says %d bytes, %v", r.KV, n, peekErr)
+			t.Fatalf("got payload %q and peekEncrypted = %d, %v; want %q and its length", r.KV, n, peekErr, kv)
 		}
 		if whole := len(b) >= encryptedOverhead+minRecordBytes && recordSize(b) == int64(len(b)) &&
 			crc32.Checksum(b[4:], crcTable) == binary.LittleEndian.Uint32(b); whole != (checkEncrypted(b) == nil) {
-			t.Fatalf("%d bytes: the checksum is right: %v", len(b), whole)
+			t.Fatalf("%d bytes: checkEncrypted disagrees with the checksum (valid: %v)", len(b), whole)
 		}
 		if err != nil && checkEncrypted(b) == nil && !errors.Is(err, encryption.ErrChanged) {
-			t.Fatalf("%d bytes with a right checksum: %v", len(b), err)
+			t.Fatalf("%d bytes with a valid checksum: error = %v, want ErrChanged", len(b), err)
 		}
 	})
 }

@@ -30,10 +30,10 @@ func TestFullDiskIsToldOneSegmentAhead(t *testing.T) {
 		m.write(1, 300)
 	}
 	if err := m.log.SpaceOK(); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("SpaceOK on a full disk: %v", err)
+		t.Fatalf("SpaceOK on a full disk = %v, want ErrNoSpace", err)
 	}
 	if err := m.log.Rotate(); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("Rotate on a full disk: %v", err)
+		t.Fatalf("Rotate on a full disk = %v, want ErrNoSpace", err)
 	}
 	for range 100 { // deletes and compactions still work
 		m.write(1, 100)
@@ -42,7 +42,7 @@ func TestFullDiskIsToldOneSegmentAhead(t *testing.T) {
 	// the full segment.
 	man := m.log.Capture()
 	if err := m.log.SyncTo(man); err != nil {
-		t.Fatalf("SyncTo on a full disk: %v", err)
+		t.Fatalf("SyncTo on a full disk = %v, want nil", err)
 	}
 	if _, err := disk.Stat(sidecarName(opts.Dir, man.Segments[0].ID)); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("Stat of the sidecar on a full disk: got %v, want ErrNotExist", err)
@@ -54,11 +54,11 @@ func TestFullDiskIsToldOneSegmentAhead(t *testing.T) {
 		m.log.MarkDead(rev)
 	}
 	if ok, err := m.log.Reclaim(context.Background(), 0, nil); !ok || err != nil {
-		t.Fatalf("Reclaim on a full disk: %v, %v", ok, err)
+		t.Fatalf("Reclaim on a full disk = %v, %v; want true, nil", ok, err)
 	}
 	m.log.MarkDead(m.revs[sealed/2])
 	if _, err := m.log.Reclaim(context.Background(), 0, nil); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("Reclaim without a spare: %v", err)
+		t.Fatalf("Reclaim without a spare file: error = %v, want ErrNoSpace", err)
 	}
 	for range 2 {
 		man = m.log.Capture()
@@ -104,13 +104,13 @@ func TestReopenOnAFullDisk(t *testing.T) {
 	m.log = l
 	m.checkMetas(m.revs)
 	if err := l.SpaceOK(); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("SpaceOK: %v", err)
+		t.Fatalf("SpaceOK() = %v, want ErrNoSpace", err)
 	}
 	if err := m.tx(10); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Append on a full disk: got %v, want ErrNoSpace", err)
 	}
 	if err := l.Close(); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("Close: %v", err)
+		t.Fatalf("Close() = %v, want ErrNoSpace", err)
 	}
 }
 
@@ -151,7 +151,8 @@ func TestStorageErrorsAreFinal(t *testing.T) {
 			}
 			var damage *CorruptError
 			if in.Hits() != 1 || !errors.Is(first, broken) && !errors.As(first, &damage) {
-				t.Fatalf("%d failures injected, reported: %v", in.Hits(), first)
+				t.Fatalf("%d faults were injected and %v was reported, want 1 and that fault or a CorruptError",
+					in.Hits(), first)
 			}
 			for what, again := range map[string]error{
 				"Append":  m.tx(10),
@@ -161,7 +162,7 @@ func TestStorageErrorsAreFinal(t *testing.T) {
 				"Close":   m.log.Close(),
 			} {
 				if !errors.Is(again, broken) && !errors.As(again, &damage) {
-					t.Errorf("%s after the failure: %v", what, again)
+					t.Errorf("%s after the failure = %v, want the injected error or a CorruptError", what, again)
 				}
 			}
 		})
@@ -176,13 +177,13 @@ func TestReclaimStopsWithItsContext(t *testing.T) {
 	used, before := disk.UsedBytes(), m.log.Stats()
 	ctx, cancel := context.WithCancel(context.Background())
 	if ok, err := m.log.Reclaim(ctx, 0, func(int) { cancel() }); ok || !errors.Is(err, context.Canceled) {
-		t.Fatalf("cancelled Reclaim: %v, %v", ok, err)
+		t.Fatalf("canceled Reclaim = %v, %v; want false, context.Canceled", ok, err)
 	}
 	if m.log.Stats() != before || disk.UsedBytes() != used {
 		t.Fatal("a cancelled Reclaim left something behind")
 	}
 	if err := m.tx(10); err != nil {
-		t.Fatalf("the log failed: %v", err)
+		t.Fatalf("write after a canceled Reclaim failed: %v", err)
 	}
 }
 
@@ -199,13 +200,13 @@ func TestDeathDuringReclaim(t *testing.T) {
 		}
 	})
 	if !ok || err != nil {
-		t.Fatalf("Reclaim: %v, %v", ok, err)
+		t.Fatalf("Reclaim = %v, %v; want true, nil", ok, err)
 	}
 	if n := m.log.Stats().DeadRecords; n != 2 {
 		t.Fatalf("%d dead records after the rewrite, not the 2 that died meanwhile", n)
 	}
 	if ok, err := m.log.Reclaim(context.Background(), 0, nil); !ok || err != nil {
-		t.Fatalf("Reclaim: %v, %v", ok, err)
+		t.Fatalf("Reclaim = %v, %v; want true, nil", ok, err)
 	}
 	m.log.MarkDead(late[0]) // ignored, because the record was already removed
 	m.log.Publish().Release()
@@ -254,7 +255,7 @@ func TestReclaimMeetsDamage(t *testing.T) {
 	}
 	m.damage(err, src.file.name, from, "Reclaim")
 	if err := m.tx(10); err != nil {
-		t.Fatalf("the log failed: %v", err)
+		t.Fatalf("write after Reclaim found damage failed: %v", err)
 	}
 }
 
@@ -266,10 +267,10 @@ func TestReclaimThatCannotSyncIsFinal(t *testing.T) {
 	broken := errors.New("input/output error")
 	disk.Inject(memfs.Rule{Op: memfs.OpSync, Err: broken})
 	if ok, err := m.log.Reclaim(context.Background(), 0, nil); ok || !errors.Is(err, broken) {
-		t.Fatalf("Reclaim: %v, %v", ok, err)
+		t.Fatalf("Reclaim = %v, %v; want false and the injected error", ok, err)
 	}
 	if err := m.tx(10); !errors.Is(err, broken) {
-		t.Fatalf("Append after the failure: %v", err)
+		t.Fatalf("Append after the failure: error = %v, want the injected error", err)
 	}
 }
 
@@ -277,7 +278,7 @@ func TestReclaimThatCannotSyncIsFinal(t *testing.T) {
 func TestUnknownVersionsAreRejected(t *testing.T) {
 	header := appendHeader(nil, 5, 0)
 	if why := checkHeader(header, 5); why != "" {
-		t.Fatal(why)
+		t.Fatalf("checkHeader of a valid header = %q, want no complaint", why)
 	}
 	for _, c := range []struct {
 		at   int
@@ -291,7 +292,7 @@ func TestUnknownVersionsAreRejected(t *testing.T) {
 			binary.LittleEndian.PutUint32(b[28:], crc32.Checksum(b[:28], crcTable))
 		}
 		if why := checkHeader(b, 5); !strings.Contains(why, c.want) {
-			t.Errorf("byte %d changed: %q", c.at, why)
+			t.Errorf("checkHeader with byte %d changed = %q, want it to contain %q", c.at, why, c.want)
 		}
 	}
 	side := newSidecarBuilder(5, nil)
@@ -301,7 +302,7 @@ func TestUnknownVersionsAreRejected(t *testing.T) {
 	b[8] = 2
 	fixSidecar(b)
 	if _, err := parseSidecar(b, info, nil); err == nil || !strings.Contains(err.Error(), "version 2") {
-		t.Errorf("a sidecar of version 2: %v", err)
+		t.Errorf("parseSidecar error = %v, want it to mention version 2", err)
 	}
 }
 
@@ -318,7 +319,7 @@ func TestSyncWithoutSpace(t *testing.T) {
 		disk.Inject(rule)
 		for range 2 {
 			if err := l.SyncTo(l.Capture()); err == nil || errors.Is(err, vfs.ErrNoSpace) {
-				t.Errorf("%v: %v", rule.Op, err)
+				t.Errorf("fault in %v: SyncTo = %v, want an error other than ErrNoSpace", rule.Op, err)
 			}
 		}
 		_ = l.Close() // it has failed

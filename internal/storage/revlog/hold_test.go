@@ -55,12 +55,12 @@ func TestHold(t *testing.T) {
 		)
 	}
 	if m.log.HeldBytes() == 0 {
-		t.Error("nothing is held")
+		t.Error("HeldBytes() = 0, want more")
 	}
 	m.log.Hold(holdsNothing)
 	reclaim()
 	if n, _ := count(); n >= since || m.log.HeldBytes() != 0 {
-		t.Errorf("%d records and %d held bytes are left", n, m.log.HeldBytes())
+		t.Errorf("%d records and %d held bytes are left, want fewer than %d and 0", n, m.log.HeldBytes(), since)
 	}
 	must(t, m.log.Close())
 }

@@ -34,7 +34,7 @@ func TestPeekRecord(t *testing.T) {
 		must(t, openRecord(b, &r))
 		n, err := peekRecord(b)
 		if err != nil || n != len(r.KV) {
-			t.Fatalf("%+v: %d bytes, %v; it has %d", m, n, err, len(r.KV))
+			t.Fatalf("%+v: peekRecord = %d, %v; want %d, nil", m, n, err, len(r.KV))
 		}
 	}
 }
@@ -58,11 +58,11 @@ func FuzzPeekRecord(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		n, err := peekRecord(b)
 		if err == nil && (n < 0 || n > len(b)-minRecordBytes) {
-			t.Fatalf("%d of %d bytes", n, len(b))
+			t.Fatalf("peekRecord = %d, which is out of range for a record of %d bytes", n, len(b))
 		}
 		var r Record
 		if openRecord(b, &r) == nil && (err != nil || n != len(r.KV)) {
-			t.Fatalf("%d bytes, %v; it has %d", n, err, len(r.KV))
+			t.Fatalf("peekRecord = %d, %v; want %d, nil", n, err, len(r.KV))
 		}
 	})
 }
@@ -98,11 +98,12 @@ func TestLocations(t *testing.T) {
 			for i := range want {
 				kv, rev, err := r.Next()
 				if err != nil || rev != revs[i] || !bytes.Equal(kv, want[i]) || len(kv) != sizes[i] {
-					t.Fatalf("place %d: %d bytes of %v, %v", i, len(kv), rev, err)
+					t.Fatalf("location %d: Next returned %d bytes at %v, %v; want the %d bytes at %v",
+						i, len(kv), rev, err, sizes[i], revs[i])
 				}
 			}
 			if r.Len() != 0 {
-				t.Errorf("%d places are left", r.Len())
+				t.Errorf("Len() after reading everything = %d, want 0", r.Len())
 			}
 			find = v.Locator()
 			none := append(revs[:40:40], base.Revision{Main: 1 << 40})

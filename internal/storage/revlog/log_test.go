@@ -145,20 +145,20 @@ func (m *model) check(v *View, revs []base.Revision) {
 		m.same(rec.Meta, rec.KV, rev)
 	}
 	if _, err := v.Get(base.Revision{Main: m.main + 1}); !errors.Is(err, ErrNotFound) {
-		m.t.Fatalf("Get of a revision to come: %v", err)
+		m.t.Fatalf("Get of a future revision: error = %v, want ErrNotFound", err)
 	}
 	m.checkGetAll(v, revs)
 	i := 0
 	err := v.Scan(base.Revision{}, base.Revision{Main: m.main + 1}, func(r Record) bool {
 		if i >= len(revs) || r.Rev != revs[i] {
-			m.t.Fatalf("Scan yields %v as number %d of %d", r.Rev, i, len(revs))
+			m.t.Fatalf("Scan yielded unexpected revision %v as record %d of %d", r.Rev, i, len(revs))
 		}
 		m.same(r.Meta, r.KV, r.Rev)
 		i++
 		return true
 	})
 	if err != nil || i != len(revs) {
-		m.t.Fatalf("Scan: %d records of %d, %v", i, len(revs), err)
+		m.t.Fatalf("Scan visited %d records, want %d (error: %v)", i, len(revs), err)
 	}
 }
 
@@ -178,7 +178,7 @@ func (m *model) checkGetAll(v *View, revs []base.Revision) {
 	}
 	for i, kv := range all[1:] {
 		if !bytes.Equal(kv, m.all[mixed[i]].kv) {
-			m.t.Fatalf("GetAll: record %v differs", mixed[i])
+			m.t.Fatalf("GetAll returned the wrong value for revision %v", mixed[i])
 		}
 	}
 }
@@ -189,7 +189,7 @@ func (m *model) checkMetas(revs []base.Revision) {
 	err := m.log.Metas(base.Revision{}, func(batch []Meta) error {
 		for _, meta := range batch {
 			if i >= len(revs) || meta.Rev != revs[i] {
-				m.t.Fatalf("Metas yields %v as number %d of %d", meta.Rev, i, len(revs))
+				m.t.Fatalf("Metas yielded unexpected revision %v as record %d of %d", meta.Rev, i, len(revs))
 			}
 			m.same(meta, m.all[meta.Rev].kv, meta.Rev)
 			i++
@@ -197,7 +197,7 @@ func (m *model) checkMetas(revs []base.Revision) {
 		return nil
 	})
 	if err != nil || i != len(revs) {
-		m.t.Fatalf("Metas: %d records of %d, %v", i, len(revs), err)
+		m.t.Fatalf("Metas visited %d records, want %d (error: %v)", i, len(revs), err)
 	}
 }
 
@@ -274,7 +274,7 @@ func TestRecordsAreFoundWhereverTheyLive(t *testing.T) {
 			}
 		}
 		if n := m.log.Stats().Segments; n < 10 {
-			t.Fatalf("only %d segments", n)
+			t.Fatalf("the log has %d segments, want at least 10", n)
 		}
 		m.checkMetas(m.revs)
 		man := m.log.Capture()
@@ -317,7 +317,7 @@ func TestReclaimKeepsWhatIsLive(t *testing.T) {
 		m.check(after, live)
 		st := m.log.Stats()
 		if st.DeadRecords != 0 || st.LiveBytes != st.Bytes || st.Records != int64(len(live)) {
-			t.Fatalf("after %d rounds: %+v, %d live records", rounds, st, len(live))
+			t.Fatalf("Stats() after %d rounds = %+v, want %d live records and no dead ones", rounds, st, len(live))
 		}
 		m.checkMetas(live)
 

@@ -67,11 +67,11 @@ func TestDeadForms(t *testing.T) {
 		parser := decode.Cursor{B: append(bytes.Clone(b), 7)}
 		got, err := readDead(&parser, int64(c.records))
 		if err != nil || len(parser.B) != 1 {
-			t.Fatalf("%s: %v, %d bytes left", c.what, err, len(parser.B))
+			t.Fatalf("%s: readDead returned %v and left %d bytes, want nil and 1", c.what, err, len(parser.B))
 		}
 		if !slices.Equal(indexes(got, c.records), c.dead) || !slices.Equal(indexes(d, c.records), c.dead) ||
 			got.Count() != int64(len(c.dead)) {
-			t.Errorf("%s: reads as %v", c.what, indexes(got, c.records))
+			t.Errorf("%s: readDead = %v, want %v", c.what, indexes(got, c.records), c.dead)
 		}
 		if again := appendDead(nil, got, int64(c.records)); !bytes.Equal(again, b) {
 			t.Errorf("%s: % x is written again as % x", c.what, b, again)
@@ -95,12 +95,13 @@ func TestDeadFormsOfAnyPattern(t *testing.T) {
 		}
 		b := appendDead(nil, deadOf(dead...), int64(records))
 		if most := 3 + (records+7)/8; len(b) > most {
-			t.Fatalf("%d bytes for %d records", len(b), records)
+			t.Fatalf("appendDead wrote %d bytes for %d records, want at most %d", len(b), records, most)
 		}
 		c := decode.Cursor{B: b}
 		got, err := readDead(&c, int64(records))
 		if err != nil || !slices.Equal(indexes(got, records), dead) {
-			t.Fatalf("%v of %d: %v, %v", dead, records, indexes(got, records), err)
+			t.Fatalf("round trip of dead records %v out of %d = %v, %v; want them unchanged",
+				dead, records, indexes(got, records), err)
 		}
 	}
 }
@@ -126,7 +127,7 @@ func TestDeadRejectsMalformed(t *testing.T) {
 	} {
 		c := decode.Cursor{B: b}
 		if d, err := readDead(&c, 20); err == nil {
-			t.Errorf("%s: read as %v", what, indexes(d, 20))
+			t.Errorf("%s: readDead = %v, want an error", what, indexes(d, 20))
 		}
 	}
 }
@@ -136,7 +137,7 @@ func TestManifestOfAnotherVersion(t *testing.T) {
 	for _, version := range []byte{0, 1, 4} {
 		b[0] = version
 		if _, err := ParseManifest(b); err == nil || !strings.Contains(err.Error(), "version") {
-			t.Errorf("version %d: %v", version, err)
+			t.Errorf("ParseManifest of version %d: error = %v, want it to mention the version", version, err)
 		}
 	}
 }
@@ -166,7 +167,7 @@ func TestCaptureIsOfItsMoment(t *testing.T) {
 		}
 	})
 	if err != nil || calls == 0 {
-		t.Fatalf("reclaim: %d transfers, %v", calls, err)
+		t.Fatalf("Reclaim made %d transfers (error: %v), want at least 1", calls, err)
 	}
 	fill()
 	if !bytes.Equal(none.AppendTo(nil), noneCoded) || !bytes.Equal(some.AppendTo(nil), someCoded) {

@@ -42,14 +42,14 @@ func TestRepairedReads(t *testing.T) {
 	check := func(what string, rev base.Revision, kv []byte) {
 		t.Helper()
 		if string(kv) != string(payload(rev)) {
-			t.Errorf("%s: revision %v is %q", what, rev, kv)
+			t.Errorf("%s: value at revision %v = %q, want %q", what, rev, kv, payload(rev))
 		}
 	}
 	readAll := func(what string) {
 		t.Helper()
 		all, err := v.GetAll(nil, revs)
 		if err != nil {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: GetAll failed: %v", what, err)
 		}
 		for i, kv := range all {
 			check(what, revs[i], kv)
@@ -59,11 +59,11 @@ func TestRepairedReads(t *testing.T) {
 			return true
 		})
 		if err != nil {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: Scan failed: %v", what, err)
 		}
 		find, sizes := v.Locator(), make([]int, len(revs))
 		if err := find.Find(revs, sizes); err != nil {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: Find failed: %v", what, err)
 		}
 		read := v.Read(find.Locations)
 		for i := range revs {
@@ -73,7 +73,7 @@ func TestRepairedReads(t *testing.T) {
 				break
 			}
 			if err != nil || len(kv) != sizes[i] {
-				t.Errorf("%s: %d bytes of %d, %v", what, len(kv), sizes[i], err)
+				t.Errorf("%s: read %d bytes, want %d (error: %v)", what, len(kv), sizes[i], err)
 				break
 			}
 			check(what, rev, kv)
@@ -81,7 +81,7 @@ func TestRepairedReads(t *testing.T) {
 	}
 	readAll("whole")
 	if repaired > 0 {
-		t.Errorf("%d repairs without damage", repaired)
+		t.Errorf("got %d repairs without damage, want 0", repaired)
 	}
 	g := v.set.sealed[0]
 	flipAll := func(how string, flip func(off int64, mask byte)) {
@@ -97,7 +97,7 @@ func TestRepairedReads(t *testing.T) {
 				readAll(what)
 				flip(off, mask)
 				if repaired == before {
-					t.Errorf("%s: not found", what)
+					t.Errorf("%s: the damage was not repaired", what)
 				}
 			}
 		}

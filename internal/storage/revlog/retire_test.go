@@ -44,13 +44,13 @@ func TestRetire(t *testing.T) {
 		}
 
 		if err := m.log.SyncTo(man); !errors.Is(err, ErrRetired) {
-			t.Fatalf("SyncTo: %v", err)
+			t.Fatalf("SyncTo = %v, want ErrRetired", err)
 		}
 		if _, err := m.log.Reclaim(context.Background(), 0, nil); !errors.Is(err, ErrRetired) {
-			t.Fatalf("Reclaim: %v", err)
+			t.Fatalf("Reclaim error = %v, want ErrRetired", err)
 		}
 		if err := m.log.SpaceOK(); !errors.Is(err, ErrRetired) {
-			t.Fatalf("SpaceOK: %v", err)
+			t.Fatalf("SpaceOK() = %v, want ErrRetired", err)
 		}
 		m.log.Stats()
 		m.check(old, m.revs)
@@ -129,11 +129,11 @@ func TestDirNames(t *testing.T) {
 		"revlog-/": false, "revlog-00000000000000000000000000000000000000000000000000000000000": false,
 	} {
 		if IsDirName(name) != want {
-			t.Errorf("%q: %v", name, !want)
+			t.Errorf("IsDirName(%q) = %v, want %v", name, !want, want)
 		}
 	}
 	if got := ReceivedDirName(0xab, 0); got != "revlog-00000000000000ab" {
-		t.Error(got)
+		t.Errorf("ReceivedDirName(0xab, 0) = %q, want \"revlog-00000000000000ab\"", got)
 	}
 }
 
@@ -150,14 +150,14 @@ func TestManifestNamesItsDirectory(t *testing.T) {
 	must(t, m.log.SyncTo(man))
 	parsed, err := ParseManifest(man.AppendTo(nil))
 	if err != nil || parsed.DirName() != ReceivedDirName(9, 0) {
-		t.Fatalf("%q %v", parsed.DirName(), err)
+		t.Fatalf("parsed manifest: DirName() = %q (error: %v), want %q", parsed.DirName(), err, ReceivedDirName(9, 0))
 	}
 	m.log.Retain(man, Manifest{Segments: []SegmentInfo{{ID: 99}}}) // of a log in another directory
 	must(t, m.log.Close())
 	wrong := opts
 	wrong.Dir = "member/revlog"
 	if _, err := Open(wrong, parsed); err == nil {
-		t.Fatal("opened in another directory")
+		t.Fatal("Open in the wrong directory succeeded, want an error")
 	}
 	opts.Older = []Manifest{{NextID: 100, Segments: []SegmentInfo{{ID: 1, Bytes: headerBytes}}}}
 	log, err := Open(opts, parsed)
@@ -169,7 +169,7 @@ func TestManifestNamesItsDirectory(t *testing.T) {
 	for _, bad := range []string{"revlog", "../x", "wal"} {
 		parsed.Dir = bad
 		if _, err := ParseManifest(parsed.AppendTo(nil)); err == nil {
-			t.Errorf("directory %q was accepted", bad)
+			t.Errorf("ParseManifest with directory %q succeeded, want an error", bad)
 		}
 	}
 }
@@ -181,16 +181,16 @@ func TestRemoveOthers(t *testing.T) {
 	}
 	removed, err := RemoveOthers(disk, "m", "revlog-01")
 	if err != nil || !slices.Equal(removed, []string{"revlog", "revlog-02"}) {
-		t.Fatalf("%v %v", removed, err)
+		t.Fatalf("RemoveOthers = %v, %v; want [revlog revlog-02], nil", removed, err)
 	}
 	left, _ := disk.List("m")
 	if !slices.Equal(left, []string{"revlog-01", "snap", "wal"}) {
-		t.Fatalf("%v", left)
+		t.Fatalf("the directory holds %v, want [revlog-01 snap wal]", left)
 	}
 	faulty := memfs.NewFaulty(disk)
 	faulty.Inject(memfs.Rule{Op: memfs.OpRemove, Err: errors.New("injected")})
 	if _, err := RemoveOthers(faulty, "m"); err == nil {
-		t.Fatal("no error")
+		t.Fatal("RemoveOthers succeeded despite the injected fault, want an error")
 	}
 }
 
@@ -199,14 +199,14 @@ func TestRecordOutsideOfSegments(t *testing.T) {
 	b := AppendRecord(nil, &r)
 	var got Record
 	if err := DecodeRecord(b, &got); err != nil || string(got.KV) != "value" || got.Rev != r.Rev {
-		t.Fatalf("%+v %v", got, err)
+		t.Fatalf("DecodeRecord produced %+v, %v; want \"value\" at revision %v", got, err, r.Rev)
 	}
 	if RecordBytes(b) != int64(len(b)) || len(b) > MaxEncodedBytes {
-		t.Fatal(RecordBytes(b))
+		t.Fatalf("RecordBytes = %d, want %d and at most MaxEncodedBytes", RecordBytes(b), len(b))
 	}
 	b[len(b)-1] ^= 1
 	if err := DecodeRecord(b, &got); err == nil {
-		t.Fatal("a changed byte went through")
+		t.Fatal("DecodeRecord of a damaged record succeeded, want an error")
 	}
 }
 

@@ -19,7 +19,7 @@ func TestSegmentsGrowWithTheLog(t *testing.T) {
 	opts.SegmentBytes, opts.FirstBytes = 64<<10, 4<<10
 	m := newModel(t, mustCreate(t, opts), 1)
 	if used := disk.UsedBytes(); used > (1+spares)*opts.FirstBytes {
-		t.Fatalf("an empty log takes %d bytes", used)
+		t.Fatalf("an empty log uses %d bytes, want at most %d", used, (1+spares)*opts.FirstBytes)
 	}
 	for m.log.Stats().Bytes < 1<<20 {
 		m.write(1, 500)
@@ -30,7 +30,7 @@ func TestSegmentsGrowWithTheLog(t *testing.T) {
 		}
 	}
 	if got := m.log.segmentBytes(); got != opts.SegmentBytes {
-		t.Fatalf("segments of %d bytes in a large log", got)
+		t.Fatalf("segmentBytes() of a large log = %d, want %d", got, opts.SegmentBytes)
 	}
 	must(t, m.log.Close())
 }
@@ -71,7 +71,7 @@ func TestReclaimOnAFullDisk(t *testing.T) {
 		m.log.Retain(man)
 	}
 	if after := m.log.Stats(); after.Bytes > before.Bytes*6/10 {
-		t.Fatalf("%+v, before %+v", after, before)
+		t.Fatalf("Stats() = %+v, want at most 60%% of the bytes in %+v", after, before)
 	}
 	fake.Advance(spareRetry)
 	must(t, m.log.SpaceOK())

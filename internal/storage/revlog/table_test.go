@@ -89,7 +89,7 @@ func BenchmarkLowerBound(b *testing.B) {
 				i := 0
 				for b.Loop() {
 					if _, ok := tab.find(revs[i&(1<<16-1)]); !ok {
-						b.Fatal(revs[i&(1<<16-1)])
+						b.Fatalf("find(%v) did not find the revision", revs[i&(1<<16-1)])
 					}
 					i++
 				}

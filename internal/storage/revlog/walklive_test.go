@@ -34,13 +34,13 @@ func TestWalkLive(t *testing.T) {
 			i := 0
 			err := WalkLive(opts.FS, opts.Keys, opts.Dir, man, func(_ string, _ int64, r Record) error {
 				if i >= len(want) || r.Rev != want[i] {
-					t.Fatalf("%s: record %d is %v", name, i, r.Rev)
+					t.Fatalf("%s: WalkLive yielded record %d at unexpected revision %v", name, i, r.Rev)
 				}
 				i++
 				return nil
 			})
 			if err != nil || i != len(want) {
-				t.Errorf("%s: %d of %d records, %v", name, i, len(want), err)
+				t.Errorf("%s: WalkLive visited %d records, want %d (error: %v)", name, i, len(want), err)
 			}
 		}
 	}

@@ -24,7 +24,7 @@ func TestWriteChunks(t *testing.T) {
 		must(t, l.writeChunks(f, want, 7))
 		got := make([]byte, len(want))
 		if _, err := f.ReadAt(got, 7); err != nil || !bytes.Equal(got, want) {
-			t.Fatal("other bytes were written", err)
+			t.Fatalf("ReadAt did not return the bytes written (error: %v)", err)
 		}
 		broken := errors.New("input/output error")
 		disk.Inject(memfs.Rule{Op: memfs.OpWriteback, Nth: 3, Err: broken}) // the last chunk
@@ -50,10 +50,11 @@ func TestLostWritebackFailsTheLog(t *testing.T) {
 		lost := disk.Inject(memfs.Rule{Op: memfs.OpWriteback, Name: name, Err: broken, Times: 1})
 		_, err := m.log.Reclaim(context.Background(), 1e-9, nil)
 		if !errors.Is(err, broken) || lost.Hits() != 1 {
-			t.Fatalf("%s: %v, %d times", name, err, lost.Hits())
+			t.Fatalf("%s: Reclaim returned %v after %d faults, want the injected error after 1",
+				name, err, lost.Hits())
 		}
 		if err := m.log.SyncTo(m.log.Capture()); !errors.Is(err, broken) {
-			t.Fatalf("%s: the log continues: %v", name, err)
+			t.Fatalf("%s: SyncTo after the failure = %v, want the injected error", name, err)
 		}
 		if err := m.log.Close(); !errors.Is(err, broken) {
 			t.Fatal(err)
@@ -82,11 +83,11 @@ func TestWriteback(t *testing.T) {
 		return nil
 	})
 	if err != nil || n != len(m.revs) {
-		t.Fatalf("%d of %d records, %v", n, len(m.revs), err)
+		t.Fatalf("visited %d records, want %d (error: %v)", n, len(m.revs), err)
 	}
 	must(t, m.log.Close())
 	if err := m.log.Writeback(); !errors.Is(err, ErrClosed) {
-		t.Fatalf("after the end: %v", err)
+		t.Fatalf("Writeback after Close = %v, want ErrClosed", err)
 	}
 }
 

@@ -46,7 +46,7 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 		step()
 	}
 	if n := testing.AllocsPerRun(500, step); n >= 1 {
-		t.Fatalf("%v allocations for a batch of %d entries", n, len(ents))
+		t.Fatalf("got %v allocations for a batch of %d entries, want 0", n, len(ents))
 	}
 }
 

@@ -51,14 +51,14 @@ func TestCopy(t *testing.T) {
 				path.Join(testDir, info.Name),
 			)
 			if same := string(copied) == string(original[:info.Bytes]); same != (keys == nil) {
-				t.Errorf("%s: %s is equal: %v", what, info.Name, same)
+				t.Errorf("%s: the copy of %s equals the original = %v, want %v", what, info.Name, same, keys == nil)
 			}
 			if plain := strings.Contains(string(copied), "secret"); plain != (keys == nil) {
-				t.Errorf("%s: %s has plaintext: %v", what, info.Name, plain)
+				t.Errorf("%s: %s contains plaintext = %v, want %v", what, info.Name, plain, keys == nil)
 			}
 		}
 		if read != bytes {
-			t.Errorf("%s: the progress is %d of %d", what, read, bytes)
+			t.Errorf("%s: Copy reported %d bytes of progress, want %d", what, read, bytes)
 		}
 		w, got := mustOpen(t, opts, from)
 		wantEntries(t, got.Entries, want.Entries)
@@ -84,18 +84,18 @@ func TestCopyFails(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := Copy(ended, to, testDir, infos, func(int) {}); !errors.Is(err, context.Canceled) {
-		t.Errorf("without a context: %v", err)
+		t.Errorf("Copy with a canceled context = %v, want context.Canceled", err)
 	}
 	full := memfs.NewFaulty(disk)
 	full.Inject(memfs.Rule{Op: memfs.OpWrite, Err: vfs.ErrNoSpace})
 	to.FS = full
 	if err := Copy(t.Context(), to, testDir, infos, func(int) {}); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Errorf("on a full disk: %v", err)
+		t.Errorf("Copy to a full disk = %v, want ErrNoSpace", err)
 	}
 	to.FS = disk
 	must(t, disk.Corrupt(path.Join(testDir, infos[0].Name), 200, 1))
 	var damage *CorruptError
 	if err := Copy(t.Context(), to, testDir, infos, func(int) {}); !errors.As(err, &damage) {
-		t.Errorf("of a damaged log: %v", err)
+		t.Errorf("Copy of a damaged log = %v, want a CorruptError", err)
 	}
 }

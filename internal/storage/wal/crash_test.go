@@ -172,7 +172,7 @@ func TestCrashAtEveryStep(t *testing.T) {
 	infos, err := Segments(disk, testDir)
 	must(t, err)
 	if len(infos) < 4 {
-		t.Fatalf("only %d segments were written", len(infos))
+		t.Fatalf("%d segments were written, want at least 4", len(infos))
 	}
 	t.Logf("%d crashes in %d steps", checks, disk.Ops())
 }
@@ -203,14 +203,15 @@ func TestEveryCutOfTheTail(t *testing.T) {
 			writeFile(t, disk, name, content)
 			w, r, err := Open(opts, Position{})
 			if err != nil {
-				t.Fatalf("cut at %d of %d: %v", cut, end, err)
+				t.Fatalf("Open of a log truncated at %d of %d bytes failed: %v", cut, end, err)
 			}
 			wantEntries(t, r.Entries, append(entriesOf(1, 6, 1, 300), entriesOf(7, 8, 1, 1)...)[:len(r.Entries)])
 			must(t, w.Append(nil, entriesOf(w.LastIndex()+1, w.LastIndex()+1, 2, 5), true))
 			must(t, w.Close())
 			w, again := mustOpen(t, opts, Position{})
 			if len(again.Entries) != len(r.Entries)+1 {
-				t.Fatalf("cut at %d: %d entries, then %d", cut, len(r.Entries), len(again.Entries))
+				t.Fatalf("truncated at %d: got %d entries, then %d after an append; want one more",
+					cut, len(r.Entries), len(again.Entries))
 			}
 			must(t, w.Close())
 		}
@@ -233,13 +234,13 @@ func TestTornTailIsKeptAside(t *testing.T) {
 	sum, err := Verify(disk, testDir, nil)
 	must(t, err)
 	if sum.Torn == "" || sum.EndOffset != good || sum.LastIndex != 2 {
-		t.Fatalf("%+v", sum)
+		t.Fatalf("Verify = %+v, want a torn tail, end offset %d and last index 2", sum, good)
 	}
 	w, r := mustOpen(t, opts, Position{})
 	wantEntries(t, r.Entries, entriesOf(1, 2, 1, 300))
 	broken := readFile(t, disk, name+".broken")
 	if !strings.HasPrefix(string(content), string(broken)) || len(broken) <= int(good) {
-		t.Fatalf("the copy has %d bytes, or others", len(broken))
+		t.Fatalf("the .broken copy has %d bytes, want a prefix of the segment longer than %d", len(broken), good)
 	}
 	must(t, w.Close())
 	after := readFile(t, disk, name)

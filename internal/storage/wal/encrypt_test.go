@@ -93,7 +93,7 @@ func wantNoSecret(t testing.TB, disk vfs.FS, kind string) {
 	for name, content := range filesOf(t, disk) {
 		found = found || strings.HasSuffix(name, kind)
 		if strings.Contains(content, "secret") {
-			t.Errorf("%s has plaintext", name)
+			t.Errorf("file %s contains plaintext", name)
 		}
 	}
 	if !found {
@@ -154,7 +154,7 @@ func TestIdleMemberIsConverted(t *testing.T) {
 	wantEntries(t, r.Entries, marked(21, 40))
 	first := w.Outdated()
 	if first != 41 {
-		t.Fatalf("a checkpoint must have the entries before %d", first)
+		t.Fatalf("Outdated() = %d, want 41", first)
 	}
 	must(t, w.SaveSnapshot(40, 1, voters(1)))
 	must(t, w.ReleaseTo(first))
@@ -169,7 +169,8 @@ func TestIdleMemberIsConverted(t *testing.T) {
 	w, r = mustReopen(t, &w, opts, from)
 	wantEntries(t, r.Entries, nil)
 	if term, err := w.Term(40); w.FirstIndex() != 41 || w.LastIndex() != 40 || term != 1 || err != nil {
-		t.Fatalf("log holds %d to %d, term %d, %v", w.FirstIndex(), w.LastIndex(), term, err)
+		t.Fatalf("got entries %d to %d and Term(40) = %d, %v; want 41 to 40 and 1, nil",
+			w.FirstIndex(), w.LastIndex(), term, err)
 	}
 	must(t, w.Append(nil, marked(41, 42), true))
 	_, r = mustReopen(t, &w, opts, from)
@@ -182,13 +183,13 @@ func TestIdleMemberIsConverted(t *testing.T) {
 	must(t, w.SaveSnapshot(42, 1, voters(1)))
 	must(t, w.ReleaseTo(w.Outdated()))
 	if uses, err := KeyUses(disk, testDir); err != nil || len(uses) != 1 || uses[2].Files != 1 {
-		t.Fatalf("after a rotation %+v, %v", uses, err)
+		t.Fatalf("KeyUses after a rotation = %+v, %v; want only one file, under key 2", uses, err)
 	}
 	infos, err := Segments(disk, testDir)
 	must(t, err)
 	must(t, disk.Corrupt(path.Join(testDir, infos[0].Name), 20, 1))
 	if uses, err := KeyUses(disk, testDir); err != nil || uses[0].Files != 1 {
-		t.Fatalf("with a damaged head %+v, %v", uses, err)
+		t.Fatalf("KeyUses with a damaged header = %+v, %v; want one file under key 0", uses, err)
 	}
 }
 
@@ -213,7 +214,7 @@ func TestCrashWhileConverting(t *testing.T) {
 			}
 			if term, err := w.Term(5); w.LastIndex() != 5 || term != 1 {
 				t.Errorf(
-					"power lost before step %d (%v %s), seed %d: last entry %d, term %d, %v",
+					"power lost before step %d (%v %s), seed %d: last entry %d, term %d, %v; want 5, 1, nil",
 					n,
 					op,
 					path.Base(name),
@@ -249,12 +250,13 @@ func TestKeysChangeWhileWriting(t *testing.T) {
 		must(t, w.Append(nil, marked(last+1, last+3), true))
 		last += 3
 		if got := w.tail.seg; got.key.Number() != current || got.seq != uint64(i+1) || got.first != last-2 {
-			t.Fatalf("data key %d: segment %d, data key %d", current, got.seq, got.key.Number())
+			t.Fatalf("current data key %d: the tail is segment %d under key %d, want segment %d under the current key",
+				current, got.seq, got.key.Number(), i+1)
 		}
 		must(t, w.Append(nil, marked(last+1, last+1), true))
 		last++
 		if w.tail.seg.seq != uint64(i+1) {
-			t.Fatal("another segment without need")
+			t.Fatal("the log started an unnecessary segment")
 		}
 	}
 	uses, err := KeyUses(disk, testDir)
@@ -272,7 +274,7 @@ func TestKeysChangeWhileWriting(t *testing.T) {
 	}
 	must(t, w.ReleaseTo(w.Outdated()))
 	if uses, err = KeyUses(disk, testDir); err != nil || len(uses) != 1 || uses[2].Files != 1 {
-		t.Errorf("after the release %+v, %v", uses, err)
+		t.Errorf("KeyUses after ReleaseTo = %+v, %v; want only one file, under key 2", uses, err)
 	}
 }
 
@@ -291,7 +293,7 @@ func TestNoSpaceForTheNextKey(t *testing.T) {
 		w, _, err := Open(opts, Position{})
 		if c.before == 0 {
 			if !errors.Is(err, vfs.ErrNoSpace) {
-				t.Errorf("plaintext: %v", err)
+				t.Errorf("Open of a plaintext log: error = %v, want ErrNoSpace", err)
 			}
 			disk.SetQuota(0)
 			w, _ = mustOpen(t, opts, Position{})
@@ -306,7 +308,8 @@ func TestNoSpaceForTheNextKey(t *testing.T) {
 		awaitSpare(w)
 		must(t, w.Append(nil, marked(3, 3), true))
 		if w.tail.seg.seq != 1 || w.tail.seg.key.Number() != c.after {
-			t.Errorf("%+v: segment %d under data key %d", c, w.tail.seg.seq, w.tail.seg.key.Number())
+			t.Errorf("%+v: the tail is segment %d under data key %d, want segment 1 under key %d",
+				c, w.tail.seg.seq, w.tail.seg.key.Number(), c.after)
 		}
 		_, r := mustReopen(t, &w, opts, Position{})
 		wantEntries(t, r.Entries, marked(1, 3))
@@ -365,16 +368,16 @@ func TestKeyErrors(t *testing.T) {
 		w, _, err := Open(opts, Position{})
 		if !c.is(err) || err != nil && !strings.Contains(err.Error(), c.says) ||
 			c.says != "check the disk" && c.says != "does not continue" && isDamage(err) {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: Open error = %v, want the expected kind, containing %q", c.name, err, c.says)
 		}
 		if err == nil {
 			must(t, w.Close())
 		} else if !maps.Equal(filesOf(t, disk), before) {
-			t.Errorf("%s: files changed", c.name)
+			t.Errorf("%s: the failed Open changed the files", c.name)
 		}
 		_, err = Decrypt(disk, testDir, c.keys, nil)
 		if c.keys != nil && !c.is(err) {
-			t.Errorf("%s: Decrypt: %v", c.name, err)
+			t.Errorf("%s: Decrypt returned the wrong kind of error: %v", c.name, err)
 		}
 		if _, err = Verify(
 			disk,
@@ -382,7 +385,7 @@ func TestKeyErrors(t *testing.T) {
 			nil,
 		); (err == nil) == isDamage(err) ||
 			isDamage(err) != (c.says == "check the disk" || c.says == "does not continue") {
-			t.Errorf("%s: Verify: %v", c.name, err)
+			t.Errorf("%s: Verify error = %v, want a CorruptError if the log is damaged and nil otherwise", c.name, err)
 		}
 	}
 }
@@ -443,7 +446,7 @@ func TestDecrypt(t *testing.T) {
 		if keys == nil {
 			for i, e := range got {
 				if e.GetIndex() != uint64(i+1) || e.GetType() != ents[i].GetType() || e.Data != nil {
-					t.Errorf("without keys entry %d is %v", i+1, e)
+					t.Errorf("entry %d read without keys = %v, want its index and type but no data", i+1, e)
 				}
 			}
 			continue

@@ -34,12 +34,12 @@ func TestCreateWritesWhatEtcdWrites(t *testing.T) {
 	want := hexFixture(t, "etcd-default-head.hex")
 	got := readFile(t, disk, path.Join(testDir, segmentName(0, 0)))
 	if !bytes.Equal(got[:len(want)], want) || !allZero(got[len(want):]) {
-		t.Fatalf("head\n%x\netcd writes\n%x", got[:len(want)], want)
+		t.Fatalf("the segment starts with\n%x\nwant what etcd writes, followed by zeros:\n%x", got[:len(want)], want)
 	}
 	var md etcdserverpb.Metadata
 	must(t, proto.Unmarshal(w.metadata, &md))
 	if md.GetNodeID() != 0x8e9e05c52164694d || md.GetClusterID() != 0xcdf818194e3a8c32 {
-		t.Fatalf("metadata %v", &md)
+		t.Fatalf("metadata = %v, want member 8e9e05c52164694d and cluster cdf818194e3a8c32", &md)
 	}
 }
 
@@ -57,11 +57,11 @@ func TestHeadWrittenByEtcd(t *testing.T) {
 	w, r := mustOpen(t, opts, Position{})
 	member, cluster, err := ParseMetadata(r.Metadata)
 	if err != nil || member != k8sMember || cluster != k8sCluster {
-		t.Fatalf("member %v, cluster %v, %v", member, cluster, err)
+		t.Fatalf("ParseMetadata = %v, %v, %v; want the fixture's member and cluster IDs", member, cluster, err)
 	}
 	wantState(t, r.HardState, state(2, uint64(k8sMember), 4))
 	if len(r.Entries) != 4 || r.Entries[0].GetType() != raftpb.EntryConfChange || len(r.Entries[1].Data) != 0 {
-		t.Fatalf("entries %v", r.Entries)
+		t.Fatalf("entries = %v, want 4, starting with a configuration change and an empty entry", r.Entries)
 	}
 	must(t, w.Append(nil, entriesOf(5, 5, 2, 10), true))
 	_, again := mustReopen(t, &w, opts, Position{})
@@ -97,22 +97,22 @@ func TestLogOfKubernetes(t *testing.T) {
 	must(t, err)
 	member, cluster, err := ParseMetadata(sum.Metadata)
 	if err != nil || member != k8sMember || cluster != k8sCluster {
-		t.Fatalf("member %v, cluster %v, %v", member, cluster, err)
+		t.Fatalf("ParseMetadata = %v, %v, %v; want the fixture's member and cluster IDs", member, cluster, err)
 	}
 	if sum.FirstIndex != 1 || sum.LastTerm != 2 || sum.Torn != "" || len(sum.Valid()) != len(sum.Snapshots) {
-		t.Fatalf("%+v", sum)
+		t.Fatalf("Verify = %+v, want first index 1, last term 2, no torn tail and only valid snapshots", sum)
 	}
 
 	opts := Options{FS: vfs.OS{}, Dir: dir}
 	w, r := mustOpen(t, opts, Position{})
 	for i, e := range r.Entries {
 		if e.GetIndex() != uint64(i+1) {
-			t.Fatalf("entry %d has index %d", i, e.GetIndex())
+			t.Fatalf("entry %d has index %d, want %d", i, e.GetIndex(), i+1)
 		}
 	}
 	n := base.Index(len(r.Entries))
 	if n != sum.LastIndex || w.LastIndex() != n || r.Entries[n-1].GetTerm() != 2 || r.HardState.GetTerm() != 2 {
-		t.Fatalf("%d entries, %+v", n, r.HardState)
+		t.Fatalf("got %d entries and hard state %+v, want %d entries ending in term 2", n, r.HardState, sum.LastIndex)
 	}
 	back, err := w.ReadEntries(1, n+1, 1<<40)
 	must(t, err)

@@ -40,7 +40,7 @@ func TestEveryFlippedBitIsFound(t *testing.T) {
 	clean, err := Verify(disk, testDir, nil)
 	must(t, err)
 	if len(clean.Segments) != 3 {
-		t.Fatalf("%d segments", len(clean.Segments))
+		t.Fatalf("the log has %d segments, want 3", len(clean.Segments))
 	}
 	for k, info := range clean.Segments {
 		name := path.Join(testDir, info.Name)
@@ -51,7 +51,7 @@ func TestEveryFlippedBitIsFound(t *testing.T) {
 			switch {
 			case errors.As(err, &damage):
 			case err != nil:
-				t.Fatalf("bit %d of %s: %v", bit, info.Name, err)
+				t.Fatalf("flipped bit %d of %s: error = %v, want nil or a CorruptError", bit, info.Name, err)
 			case k != 2 || bit/8 < clean.EndOffset:
 				t.Errorf("bit %d of byte %d of %s goes unnoticed (%s)", bit%8, bit/8, info.Name, sum.Torn)
 			case sum.LastIndex != clean.LastIndex || sum.Records != clean.Records:
@@ -90,9 +90,9 @@ func TestDamageLeavesFilesAlone(t *testing.T) {
 				must(t, disk.Remove(name+".broken"))
 				continue
 			case !errors.As(err, &damage):
-				t.Fatalf("byte %d of %s: %v", off, info.Name, err)
+				t.Fatalf("changed byte %d of %s: error = %v, want a CorruptError", off, info.Name, err)
 			case damage.Hint == "" || damage.Reason == "" || path.Dir(damage.File) != testDir:
-				t.Fatalf("the error does not help: %v", err)
+				t.Fatalf("error = %v, want a hint, a reason and a file in the log directory", err)
 			case !bytes.Equal(readFile(t, disk, name), want):
 				t.Fatalf("byte %d of %s: the damaged file was changed", off, info.Name)
 			}
@@ -100,7 +100,7 @@ func TestDamageLeavesFilesAlone(t *testing.T) {
 		}
 	}
 	if names, err := disk.List(testDir); err != nil || len(names) != 3 {
-		t.Fatalf("files left: %v, %v", names, err)
+		t.Fatalf("List = %v, %v; want 3 files", names, err)
 	}
 }
 
@@ -120,7 +120,7 @@ func TestDamagedLengthIsNotATornWrite(t *testing.T) {
 		must(t, disk.Corrupt(name, off+at, 0x40))
 		var damage *CorruptError
 		if _, _, err := Open(opts, Position{}); !errors.As(err, &damage) || damage.Offset != off {
-			t.Fatalf("byte %d: %v", at, err)
+			t.Fatalf("changed byte %d: Open error = %v, want a CorruptError at offset %d", at, err, off)
 		}
 		must(t, disk.Corrupt(name, off+at, 0x40))
 	}
@@ -139,7 +139,8 @@ func TestCheckFindsEveryFlippedBit(t *testing.T) {
 		for bit := range info.Bytes * 8 {
 			must(t, disk.Corrupt(name, bit/8, 1<<(bit%8)))
 			if err := w.Check(info.Name, func(int) {}); !errors.As(err, new(*CorruptError)) {
-				t.Errorf("bit %d of byte %d of %s: %v", bit%8, bit/8, info.Name, err)
+				t.Errorf("flipped bit %d of byte %d of %s: Check = %v, want a CorruptError",
+					bit%8, bit/8, info.Name, err)
 			}
 			must(t, disk.Corrupt(name, bit/8, 1<<(bit%8)))
 		}

@@ -19,7 +19,7 @@ func TestOrigin(t *testing.T) {
 	for _, i := range []base.Index{1, 7, 10} {
 		m, ok := w.Mark(i)
 		if !ok || m.Index != i || m.Term != 1 {
-			t.Fatalf("mark of entry %d: %+v, %v", i, m, ok)
+			t.Fatalf("Mark(%d) = %+v, %v; want that index in term 1, true", i, m, ok)
 		}
 		marks[i] = m
 	}
@@ -62,7 +62,7 @@ func TestOrigin(t *testing.T) {
 			}
 			var foreign *ForeignError
 			if !errors.As(err, &foreign) || !strings.Contains(err.Error(), c.want) {
-				t.Fatalf("%v, want %q", err, c.want)
+				t.Fatalf("error = %v, want a ForeignError containing %q", err, c.want)
 			}
 		})
 	}
@@ -71,20 +71,20 @@ func TestOrigin(t *testing.T) {
 func TestMarkFile(t *testing.T) {
 	disk := newDisk(t)
 	if m, err := ReadMark(disk, "mark"); err != nil || m != (Mark{}) {
-		t.Fatalf("without a file: %+v, %v", m, err)
+		t.Fatalf("ReadMark without a file = %+v, %v; want the zero Mark, nil", m, err)
 	}
 	for i := range 3 {
 		want := Mark{Index: base.Index(i + 5), Term: 3, Sum: 0xdeadbeef}
 		must(t, WriteMark(disk, "mark", want, i%2 == 0))
 		if m, err := ReadMark(disk, "mark"); err != nil || m != want {
-			t.Fatalf("%+v, %v; want %+v", m, err, want)
+			t.Fatalf("ReadMark = %+v, %v; want %+v, nil", m, err, want)
 		}
 	}
 	for off := range int64(markBytes) {
 		hurt := disk.CrashClone(memfs.CrashKeep, 0)
 		must(t, hurt.Corrupt("mark", off, 1))
 		if m, err := ReadMark(hurt, "mark"); err == nil {
-			t.Errorf("byte %d changed: %+v", off, m)
+			t.Errorf("ReadMark with byte %d changed = %+v, want an error", off, m)
 		}
 	}
 }

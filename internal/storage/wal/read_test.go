@@ -75,7 +75,7 @@ func TestReadingDamagedEntries(t *testing.T) {
 		_, err := w.ReadEntries(1, 4, 1<<20)
 		var damage *CorruptError
 		if !errors.As(err, &damage) {
-			t.Fatalf("byte %d: %v", at, err)
+			t.Fatalf("changed byte %d: ReadEntries error = %v, want a CorruptError", at, err)
 		}
 		must(t, disk.Corrupt(path.Join(testDir, segmentName(0, 0)), off+at, 0x04))
 		got, err := w.ReadEntries(3, 4, 1<<20) // the others are not damaged
@@ -99,16 +99,16 @@ func TestReleaseGivesUpAndDeletes(t *testing.T) {
 
 	must(t, w.ReleaseTo(infos[2].First-1)) // the entry before the third segment
 	if got, _ := Segments(disk, testDir); len(got) != 6 || w.FirstIndex() != infos[1].First {
-		t.Fatalf("%d files, first index %d", len(got), w.FirstIndex())
+		t.Fatalf("got %d segments and first index %d, want 6 and %d", len(got), w.FirstIndex(), infos[1].First)
 	}
 	must(t, w.ReleaseTo(infos[5].First+1))
 	left, err := Segments(disk, testDir)
 	must(t, err)
 	if len(left) != 3 || left[0].Seq != 4 {
-		t.Fatalf("left: %v", left)
+		t.Fatalf("segments = %v, want 3, starting with sequence number 4", left)
 	}
 	if w.FirstIndex() != infos[5].First {
-		t.Fatalf("first index %d", w.FirstIndex())
+		t.Fatalf("FirstIndex() = %d, want %d", w.FirstIndex(), infos[5].First)
 	}
 	if _, err := w.ReadEntries(infos[5].First-1, infos[5].First+2, 1000); !errors.Is(err, ErrCompacted) {
 		t.Fatal(err)
@@ -135,12 +135,12 @@ func TestReleaseGivesUpAndDeletes(t *testing.T) {
 	wantEntries(t, r.Entries, all[from.Index:])
 	must(t, w.ReleaseTo(0)) // files released by the previous run count
 	if left, _ := Segments(disk, testDir); len(left) != 3 {
-		t.Fatalf("left: %v", left)
+		t.Fatalf("segments = %v, want 3", left)
 	}
 	sum, err := Verify(disk, testDir, nil)
 	must(t, err)
 	if sum.LastIndex != last {
-		t.Fatalf("%+v", sum)
+		t.Fatalf("Verify = %+v, want last index %d", sum, last)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestReleaseKeepsAllFilesWithoutABound(t *testing.T) {
 	}
 	must(t, w.ReleaseTo(w.LastIndex()))
 	if infos, _ := Segments(disk, testDir); len(infos) != 5 {
-		t.Fatalf("%d files", len(infos))
+		t.Fatalf("the log has %d segments, want 5", len(infos))
 	}
 }
 
@@ -183,7 +183,7 @@ func TestReadingWhileAppendingAndReleasing(t *testing.T) {
 				default:
 					for k, e := range got {
 						if base.Index(e.GetIndex()) != lo+base.Index(k) || len(e.Data) != 100 {
-							t.Errorf("entry %v at %d", e, lo+base.Index(k))
+							t.Errorf("got entry %v, want index %d with 100 bytes of data", e, lo+base.Index(k))
 							return
 						}
 					}

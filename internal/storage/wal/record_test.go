@@ -20,15 +20,16 @@ func TestFramesAreAligned(t *testing.T) {
 		for _, crc := range []chain{0, 1, 1 << 7, 1 << 14, 1 << 21, 1 << 28, 1<<32 - 1} {
 			b := appendRecord(nil, KindEntry, crc, data[:n/2], data[n/2:])
 			if len(b)%8 != 0 || len(b) > n+recordOverhead {
-				t.Fatalf("data of %d bytes takes %d", n, len(b))
+				t.Fatalf("%d bytes of data make a record of %d, want a multiple of 8 within recordOverhead", n, len(b))
 			}
 			size, pad, ok := parseLengthWord(binary.LittleEndian.Uint64(b))
 			if !ok || int(size)+pad+frameHeadBytes != len(b) {
-				t.Fatalf("length word says %d+%d of %d", size, pad, len(b))
+				t.Fatalf("the length word gives size %d and padding %d, which do not match a frame of %d bytes",
+					size, pad, len(b))
 			}
 			rec, reason := parseRecord(b[frameHeadBytes : frameHeadBytes+size])
 			if reason != "" || rec.kind != KindEntry || rec.crc != uint32(crc) || !bytes.Equal(rec.data, data) {
-				t.Fatalf("read back %+v, %s", rec, reason)
+				t.Fatalf("parseRecord = %+v, %q; want the entry record that was written", rec, reason)
 			}
 		}
 	}
@@ -52,7 +53,7 @@ func TestPayloadsAreProtobuf(t *testing.T) {
 	back, err := parseSnapshot(b)
 	must(t, err)
 	if back.Index != 5 || back.Term != 2 || !proto.Equal(back.ConfState, snap.ConfState) {
-		t.Errorf("snapshot came back as %+v", back)
+		t.Errorf("parseSnapshot = %+v, want index 5, term 2 and the original configuration", back)
 	}
 }
 
@@ -62,7 +63,7 @@ func TestBadPayloadsAreRejected(t *testing.T) {
 		"future type": {0x08, 3, 0x10, 1, 0x18, 1, 0x22, 1, 1}, "hard state": hardState{1, 2, 3}.append(nil),
 	} {
 		if e, err := parseEntry(b); err == nil {
-			t.Errorf("entry, %s: %+v", name, e)
+			t.Errorf("%s: parseEntry = %+v, want an error", name, e)
 		}
 	}
 	for name, b := range map[string][]byte{
@@ -70,7 +71,7 @@ func TestBadPayloadsAreRejected(t *testing.T) {
 		"an empty entry": wire.AppendRaftEntryHead(nil, entry(1, 1, 0)),
 	} {
 		if s, err := parseHardState(b); err == nil {
-			t.Errorf("hard state, %s: %+v", name, s)
+			t.Errorf("%s: parseHardState = %+v, want an error", name, s)
 		}
 	}
 	for name, b := range map[string][]byte{
@@ -80,28 +81,28 @@ func TestBadPayloadsAreRejected(t *testing.T) {
 		"bad conf state": {0x08, 1, 0x10, 1, 0x1a, 1, 0xff},
 	} {
 		if s, err := parseSnapshot(b); err == nil {
-			t.Errorf("snapshot, %s: %+v", name, s)
+			t.Errorf("%s: parseSnapshot = %+v, want an error", name, s)
 		}
 	}
 	if _, _, err := ParseMetadata([]byte{0x08}); err == nil {
-		t.Error("torn metadata")
+		t.Error("ParseMetadata of truncated input succeeded, want an error")
 	}
 }
 
 func TestSegmentNames(t *testing.T) {
 	name := segmentName(0x1f, 0xabc)
 	if name != "000000000000001f-0000000000000abc.wal" {
-		t.Fatal(name)
+		t.Fatalf("segmentName(0x1f, 0xabc) = %q, want \"000000000000001f-0000000000000abc.wal\"", name)
 	}
 	if seq, first, ok := parseSegmentName(name); !ok || seq != 0x1f || first != 0xabc {
-		t.Fatal(seq, first, ok)
+		t.Fatalf("parseSegmentName(%q) = %d, %d, %v; want 31, 2748, true", name, seq, first, ok)
 	}
 	for _, bad := range []string{
 		"", "0.tmp", name + ".broken", "1f-abc.wal", "000000000000001F-0000000000000abc.wal",
 		"00000000000000+f-0000000000000abc.wal",
 	} {
 		if _, _, ok := parseSegmentName(bad); ok {
-			t.Error(bad)
+			t.Errorf("parseSegmentName(%q) succeeded, want it to fail", bad)
 		}
 	}
 }
@@ -206,20 +207,21 @@ func TestVerifyYieldsEveryRecord(t *testing.T) {
 			got = append(got, r.Entry)
 		}
 		if (r.Kind == KindState) != (r.State != nil) || (r.Kind == KindSnapshot) != (r.Snapshot != nil) {
-			t.Fatalf("%+v", r)
+			t.Fatalf("record %+v: want State and Snapshot set only for records of those kinds", r)
 		}
 		return nil
 	})
 	must(t, err)
 	wantEntries(t, got, all)
 	if kinds[KindCRC] != 3 || kinds[KindMetadata] != 3 || kinds[KindSnapshot] != 2 || kinds[KindState] == 0 {
-		t.Fatalf("%v", kinds)
+		t.Fatalf("records by kind = %v, want 3 CRC, 3 metadata, 2 snapshot and some state records", kinds)
 	}
 	if sum.EndOffset != end || sum.FirstIndex != 1 || sum.LastIndex != base.Index(len(all)) || sum.LastTerm != 2 ||
 		len(sum.Valid()) != 2 {
-		t.Fatalf("%+v", sum)
+		t.Fatalf("summary = %+v, want end offset %d, entries 1 to %d, last term 2 and 2 valid snapshots",
+			sum, end, len(all))
 	}
 	if _, err := Verify(memfs.NewMem(), testDir, nil); err == nil {
-		t.Fatal("verified nothing")
+		t.Fatal("Verify of a missing log succeeded, want an error")
 	}
 }

@@ -38,7 +38,7 @@ func TestFullDiskIsSeenOneSegmentAhead(t *testing.T) {
 	}
 	awaitSpare(w)
 	if err := w.SpaceOK(); !errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, ErrFailed) {
-		t.Fatalf("SpaceOK on a full disk: %v", err)
+		t.Fatalf("SpaceOK on a full disk = %v, want ErrNoSpace and not ErrFailed", err)
 	}
 	fitted := 0
 	var err error
@@ -46,7 +46,7 @@ func TestFullDiskIsSeenOneSegmentAhead(t *testing.T) {
 		fitted++
 	}
 	if !errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, ErrFailed) {
-		t.Fatalf("append on a full disk: %v", err)
+		t.Fatalf("Append on a full disk = %v, want ErrNoSpace and not ErrFailed", err)
 	}
 	if fitted < 25 {
 		t.Fatalf("only %d entries fit after the warning, want at least 25", fitted)
@@ -60,12 +60,12 @@ func TestFullDiskIsSeenOneSegmentAhead(t *testing.T) {
 
 	disk.SetQuota(0)
 	if err := w.SpaceOK(); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("looked again at once: %v", err)
+		t.Fatalf("SpaceOK before the retry interval = %v, want ErrNoSpace", err)
 	}
 	awaitSpare(w)
 	clk.Advance(time.Second)
 	if err := w.SpaceOK(); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("the first attempt has only started: %v", err)
+		t.Fatalf("SpaceOK just after the retry started = %v, want ErrNoSpace", err)
 	}
 	awaitSpare(w)
 	must(t, w.SpaceOK())
@@ -99,18 +99,18 @@ func TestSpaceIsKnownOnlyWhenTheSpareIsMade(t *testing.T) {
 	go func() { result <- w.SpaceOK() }()
 	select {
 	case err := <-result:
-		t.Fatalf("SpaceOK while nothing is known: %v", err)
+		t.Fatalf("SpaceOK returned %v before the free space was known, want it to wait", err)
 	default:
 	}
 	disk.SetQuota(disk.UsedBytes())
 	close(held.goOn)
 	if err := <-result; !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("SpaceOK on a disk that is full: %v", err)
+		t.Fatalf("SpaceOK on a full disk = %v, want ErrNoSpace", err)
 	}
 	disk.SetQuota(0)
 	must(t, w.Close())
 	if err := w.spare.check(); !errors.Is(err, ErrClosed) {
-		t.Fatalf("SpaceOK when closed: %v", err)
+		t.Fatalf("spare.check() after Close = %v, want ErrClosed", err)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestSegmentsGrow(t *testing.T) {
 	}
 	awaitSpare(w)
 	if used := disk.UsedBytes(); used > 3*opts.FirstBytes+8<<10 {
-		t.Fatalf("a new log takes %d bytes", used)
+		t.Fatalf("a new log uses %d bytes, want at most %d", used, 3*opts.FirstBytes+8<<10)
 	}
 	for _, want := range []int64{16 << 10, 32 << 10} {
 		if got := fill(); got != want {
@@ -185,7 +185,8 @@ func TestSegmentsGrow(t *testing.T) {
 	disk.SetQuota(disk.UsedBytes() + 300<<10)
 	fill() // the spare was created before
 	if got := fill(); got > 300<<10/freeShare || got < opts.FirstBytes {
-		t.Fatalf("a segment of %d bytes where %d are free", got, 300<<10)
+		t.Fatalf("the segment has %d bytes with %d free, want %d to %d",
+			got, 300<<10, opts.FirstBytes, 300<<10/freeShare)
 	}
 	for w.SpaceOK() == nil {
 		fill()
@@ -210,7 +211,7 @@ func TestSameSnapshotAgain(t *testing.T) {
 	must(t, w.SaveSnapshot(3, 1, voters(1)))
 	_, r := mustReopen(t, &w, opts, Position{Index: 3, Term: 1})
 	if n := len(r.Snapshots); n != 3 {
-		t.Fatalf("%d snapshot records", n)
+		t.Fatalf("got %d snapshot records, want 3", n)
 	}
 }
 
@@ -277,7 +278,8 @@ func TestStorageFaultIsFinal(t *testing.T) {
 				}
 			}
 			if !errors.Is(err, ErrFailed) || !errors.Is(err, cause) || rule.Hits() < 1 || rule.Hits() > times {
-				t.Fatalf("%v after %d faults", err, rule.Hits())
+				t.Fatalf("got %v after %d faults, want ErrFailed wrapping the cause after 1 to %d",
+					err, rule.Hits(), times)
 			}
 			ops := disk.Ops()
 			if err := w.Append(
@@ -286,13 +288,13 @@ func TestStorageFaultIsFinal(t *testing.T) {
 				true,
 			); !errors.Is(err, ErrFailed) ||
 				!errors.Is(err, cause) {
-				t.Fatalf("append after a failure: %v", err)
+				t.Fatalf("Append after a failure = %v, want ErrFailed wrapping the cause", err)
 			}
 			if err := w.SaveSnapshot(1, 1, voters(1)); !errors.Is(err, ErrFailed) {
-				t.Fatalf("snapshot after a failure: %v", err)
+				t.Fatalf("SaveSnapshot after a failure = %v, want ErrFailed", err)
 			}
 			if err := w.SpaceOK(); !errors.Is(err, ErrFailed) {
-				t.Fatalf("space after a failure: %v", err)
+				t.Fatalf("SpaceOK after a failure = %v, want ErrFailed", err)
 			}
 			awaitSpare(w)
 			if tc.seq == 0 && tc.op != memfs.OpSyncDir && tc.op&(memfs.OpWrite|memfs.OpSync) != 0 && tc.file == "*.wal" &&
@@ -307,7 +309,7 @@ func TestStorageFaultIsFinal(t *testing.T) {
 			opts.FS = disk.Crash(memfs.CrashLose, 1)
 			_, r := mustOpen(t, opts, Position{})
 			if len(r.Entries) != int(last) {
-				t.Fatalf("%d entries, %d were acknowledged", len(r.Entries), last)
+				t.Fatalf("recovered %d entries, want the %d that were acknowledged", len(r.Entries), last)
 			}
 		})
 	}
@@ -324,12 +326,12 @@ func TestLogGrowsWithoutASpare(t *testing.T) {
 	w := mustCreate(t, opts)
 	awaitSpare(w)
 	if err := w.SpaceOK(); !errors.Is(err, cause) {
-		t.Fatalf("SpaceOK: %v", err)
+		t.Fatalf("SpaceOK() = %v, want %v", err, cause)
 	}
 	must(t, w.Append(state(1, 1, 0), entriesOf(1, 4, 1, 600), true))
 	must(t, w.Append(state(1, 1, 0), entriesOf(5, 9, 1, 600), true))
 	if w.tail.seg.seq != 0 {
-		t.Fatal("cut without a spare")
+		t.Fatal("the log started a new segment without a spare file")
 	}
 	rule.Remove()
 	must(t, w.Append(state(1, 1, 0), entriesOf(10, 10, 1, 600), true))
@@ -397,7 +399,7 @@ func TestFailedFillIsNotUsed(t *testing.T) {
 	}
 	w.spare.state.Unlock()
 	if err := w.SpaceOK(); err == nil || rule.Hits() != 1 {
-		t.Fatalf("SpaceOK says %v after %d faults", err, rule.Hits())
+		t.Fatalf("SpaceOK() = %v after %d faults, want an error after 1", err, rule.Hits())
 	}
 	for w.tail.seg.seq < 2 {
 		must(t, w.Append(nil, entriesOf(last+1, last+1, 1, 500), true))
@@ -425,7 +427,7 @@ func TestFailedSyncWritesAgain(t *testing.T) {
 	})
 	faulty.Inject(memfs.Rule{Op: memfs.OpSync, Name: "*.wal", Err: errors.New("input/output error")})
 	if err := w.Append(nil, marked(3, 4), true); err == nil || len(writes) != 2 || writes[0] != writes[1] {
-		t.Fatalf("%v after the writes %q", err, writes)
+		t.Fatalf("Append = %v after writes %q, want an error after two identical writes", err, writes)
 	}
 	_ = w.Close() // it has failed
 	if _, _, err := Open(
@@ -433,6 +435,7 @@ func TestFailedSyncWritesAgain(t *testing.T) {
 		Position{},
 	); err == nil || len(writes) != 3 ||
 		!strings.HasSuffix(writes[2], writes[0]) {
-		t.Errorf("reopening the log: %v after the writes %q", err, writes)
+		t.Errorf("Open returned %v after writes %q, want an error after a third write that repeats the first",
+			err, writes)
 	}
 }

@@ -36,19 +36,19 @@ func TestRoundTripOverManySegments(t *testing.T) {
 	infos, err := Segments(disk, testDir)
 	must(t, err)
 	if len(infos) < 4 {
-		t.Fatalf("only %d segments", len(infos))
+		t.Fatalf("the log has %d segments, want at least 4", len(infos))
 	}
 	w, r := mustOpen(t, opts, Position{})
 	wantEntries(t, r.Entries, want)
 	wantState(t, r.HardState, state(9, 7, 200))
 	if string(r.Metadata) != string(testMetadata()) {
-		t.Fatalf("metadata %x", r.Metadata)
+		t.Fatalf("metadata = %x, want %x", r.Metadata, testMetadata())
 	}
 	if len(r.Snapshots) != 1 || r.Snapshots[0].Index != 0 || r.Snapshots[0].ConfState != nil {
-		t.Fatalf("snapshots %v", r.Snapshots)
+		t.Fatalf("snapshots = %v, want only the empty one at index 0", r.Snapshots)
 	}
 	if w.FirstIndex() != 1 || w.LastIndex() != 202 {
-		t.Fatalf("log holds %d to %d", w.FirstIndex(), w.LastIndex())
+		t.Fatalf("the log holds entries %d to %d, want 1 to 202", w.FirstIndex(), w.LastIndex())
 	}
 	for _, info := range infos {
 		_, r := mustReopen(t, &w, opts, Position{Index: info.First, Term: termOf(want, info.First)})
@@ -86,15 +86,15 @@ func TestLaterEntryOverridesEarlierOnes(t *testing.T) {
 	check := func(w *WAL) {
 		t.Helper()
 		if w.LastIndex() != 12 {
-			t.Fatalf("last index %d", w.LastIndex())
+			t.Fatalf("LastIndex() = %d, want 12", w.LastIndex())
 		}
 		for i, term := range map[base.Index]base.Term{0: 0, 1: 1, 9: 1, 10: 3, 12: 3} {
 			if got, err := w.Term(i); err != nil || got != term {
-				t.Fatalf("term of %d is %d, %v", i, got, err)
+				t.Fatalf("Term(%d) = %d, %v; want %d, nil", i, got, err, term)
 			}
 		}
 		if _, err := w.Term(13); !errors.Is(err, ErrUnavailable) {
-			t.Fatalf("term of 13: %v", err)
+			t.Fatalf("Term(13) error = %v, want ErrUnavailable", err)
 		}
 		got, err := w.ReadEntries(1, 13, 1<<20)
 		must(t, err)
@@ -120,7 +120,7 @@ func TestBatchThatDoesNotContinueTheLogIsRejected(t *testing.T) {
 		"no term":    {entry(4, 0, 1)},
 	} {
 		if err := w.Append(nil, batch, true); !errors.Is(err, ErrOutOfOrder) {
-			t.Fatalf("%s: %v", name, err)
+			t.Fatalf("%s: Append = %v, want ErrOutOfOrder", name, err)
 		}
 	}
 	must(t, w.Append(nil, entriesOf(4, 4, 1, 10), true))
@@ -165,7 +165,7 @@ func TestOnlyNewsIsSynced(t *testing.T) {
 	syncs = 0
 	must(t, w.SaveSnapshot(5, 1, voters(1)))
 	if syncs != 1 {
-		t.Errorf("snapshot: %d syncs", syncs)
+		t.Errorf("SaveSnapshot synced %d times, want 1", syncs)
 	}
 	_, r := mustReopen(t, &w, opts, Position{})
 	wantState(t, r.HardState, state(2, 3, 6))
@@ -193,7 +193,7 @@ func TestVoteOutlivesItsSegment(t *testing.T) {
 			Position{Index: w.LastIndex(), Term: 3},
 		); r.HardState.GetTerm() != 3 ||
 			r.HardState.GetVote() != 2 {
-			t.Errorf("batches with state %s: %v is left", what, r.HardState)
+			t.Errorf("batches with state %s: hard state = %v, want term 3 and vote 2", what, r.HardState)
 		}
 	}
 }
@@ -210,7 +210,7 @@ func TestSnapshotRecordOfTheLogItself(t *testing.T) {
 	_, r := mustReopen(t, &w, opts, Position{Index: 8, Term: 1})
 	wantEntries(t, r.Entries, entriesOf(9, 12, 1, 10))
 	if n := len(r.Snapshots); n != 2 || r.Snapshots[1].Index != 8 || len(r.Snapshots[1].ConfState.Voters) != 3 {
-		t.Fatalf("snapshots %v", r.Snapshots)
+		t.Fatalf("snapshots = %v, want 2, the second at index 8 with 3 voters", r.Snapshots)
 	}
 	if err := w.SaveSnapshot(9, 1, nil); err == nil {
 		t.Fatal("etcd refuses a snapshot record without conf state, so must we")
@@ -230,7 +230,8 @@ func TestSnapshotOfALeaderReplacesTheLog(t *testing.T) {
 			must(t, w.Append(state(1, 1, 5), entriesOf(1, 10, 1, 10), true))
 			must(t, w.SaveSnapshot(tc.index, 4, voters(1)))
 			if w.FirstIndex() != tc.index+1 || w.LastIndex() != tc.index {
-				t.Fatalf("log holds %d to %d", w.FirstIndex(), w.LastIndex())
+				t.Fatalf("the log holds entries %d to %d, want it empty after index %d",
+					w.FirstIndex(), w.LastIndex(), tc.index)
 			}
 			from := Position{Index: tc.index, Term: 4}
 			w, r := mustReopen(t, &w, opts, from)
@@ -243,7 +244,7 @@ func TestSnapshotOfALeaderReplacesTheLog(t *testing.T) {
 			// The log does not continue the older state.
 			var damage *CorruptError
 			if _, _, err := Open(opts, Position{Index: 5, Term: 1}); !errors.As(err, &damage) {
-				t.Fatalf("opened with a hole: %v", err)
+				t.Fatalf("Open of a log with a gap: error = %v, want a CorruptError", err)
 			}
 		})
 	}
@@ -262,13 +263,14 @@ func TestStateNewerThanTheLogReplacesIt(t *testing.T) {
 		w, r := mustReopen(t, &w, opts, from)
 		wantEntries(t, r.Entries, nil)
 		if term, err := w.Term(from.Index); err != nil || term != 4 || w.LastIndex() != from.Index {
-			t.Fatalf("term %d, %v, last %d", term, err, w.LastIndex())
+			t.Fatalf("Term = %d, %v with last index %d; want 4, nil with last index %d",
+				term, err, w.LastIndex(), from.Index)
 		}
 		must(t, w.Append(nil, entriesOf(from.Index+1, from.Index+1, 4, 10), true))
 		_, r = mustReopen(t, &w, opts, from)
 		wantEntries(t, r.Entries, entriesOf(from.Index+1, from.Index+1, 4, 10))
 		if n := len(r.Snapshots); n != 2 || r.Snapshots[1].Index != from.Index {
-			t.Fatalf("snapshots %v", r.Snapshots)
+			t.Fatalf("snapshots = %v, want 2, the second at index %d", r.Snapshots, from.Index)
 		}
 	}
 }
@@ -281,7 +283,7 @@ func TestSnapshotRecordOfAnotherTermIsDamage(t *testing.T) {
 	must(t, w.Close())
 	var damage *CorruptError
 	if _, _, err := Open(opts, Position{Index: 5, Term: 2}); !errors.As(err, &damage) || damage.Hint == "" {
-		t.Fatalf("opened: %v", err)
+		t.Fatalf("Open error = %v, want a CorruptError with a hint", err)
 	}
 }
 
@@ -337,15 +339,15 @@ func TestCreateRejectsWhatIsThere(t *testing.T) {
 	w := mustCreate(t, opts)
 	must(t, w.Close())
 	if _, err := Create(opts, testMetadata()); !errors.Is(err, fs.ErrExist) {
-		t.Fatalf("created over a log: %v", err)
+		t.Fatalf("Create over an existing log: error = %v, want fs.ErrExist", err)
 	}
 	if !Exist(disk, testDir) || Exist(disk, "member") {
-		t.Fatal("Exist is wrong")
+		t.Fatal("want Exist to be true for the log directory and false for \"member\"")
 	}
 	names, err := disk.List(testDir)
 	must(t, err)
 	if len(names) != 1 || names[0] != "0000000000000000-0000000000000000.wal" {
-		t.Fatalf("directory holds %v", names)
+		t.Fatalf("the directory holds %v, want only the first segment", names)
 	}
 }
 
@@ -355,7 +357,7 @@ func TestSecondUserIsRejected(t *testing.T) {
 	w := mustCreate(t, opts)
 	awaitSpare(w)
 	if _, _, err := Open(opts, Position{}); !errors.Is(err, vfs.ErrLocked) {
-		t.Fatalf("opened twice: %v", err)
+		t.Fatalf("second Open: error = %v, want ErrLocked", err)
 	}
 	if _, err := disk.Stat(testDir + "/0.tmp"); err != nil {
 		t.Fatalf("the second user took the first one's spare: %v", err)
@@ -376,10 +378,10 @@ func TestMissingSegmentIsNamed(t *testing.T) {
 	must(t, disk.Remove(path.Join(testDir, infos[1].Name)))
 	var damage *CorruptError
 	if _, _, err := Open(opts, Position{}); !errors.As(err, &damage) {
-		t.Fatalf("opened with a hole: %v", err)
+		t.Fatalf("Open of a log with a gap: error = %v, want a CorruptError", err)
 	}
 	if _, err := Verify(disk, testDir, nil); !errors.As(err, &damage) {
-		t.Fatalf("verified with a hole: %v", err)
+		t.Fatalf("Verify of a log with a gap: error = %v, want a CorruptError", err)
 	}
 	_, r := mustOpen(t, opts, Position{Index: infos[2].First, Term: 1})
 	if len(r.Entries) == 0 {
@@ -387,7 +389,7 @@ func TestMissingSegmentIsNamed(t *testing.T) {
 	}
 	must(t, disk.Remove(path.Join(testDir, infos[0].Name)))
 	if _, _, err := Open(opts, Position{Index: 3, Term: 1}); !errors.As(err, &damage) {
-		t.Fatalf("opened without the beginning: %v", err)
+		t.Fatalf("Open without the first segment: error = %v, want a CorruptError", err)
 	}
 }
 

@@ -20,11 +20,11 @@ func TestFaultyActsOnTheNthMatchingCall(t *testing.T) {
 	wantErr(t, err, errInjected)
 	var p *fs.PathError
 	if !errors.As(err, &p) || p.Path != "2.tmp" || p.Op != "create" {
-		t.Fatalf("error says %v", err)
+		t.Fatalf("error = %v, want a PathError for create 2.tmp", err)
 	}
 	must(t, vfs.WriteFile(f, "2.tmp", nil))
 	if rule.Hits() != 1 {
-		t.Fatalf("%d hits", rule.Hits())
+		t.Fatalf("Hits() = %d, want 1", rule.Hits())
 	}
 }
 
@@ -58,7 +58,7 @@ func TestFaultyEveryKindCanFail(t *testing.T) {
 		"map":         func() error { _, _, _, err := file.Map(1); return err },
 	} {
 		if err := call(); !errors.Is(err, errInjected) {
-			t.Errorf("%s: got %v", kind, err)
+			t.Errorf("%s: error = %v, want the injected error", kind, err)
 		}
 	}
 	f.Clear()
@@ -76,11 +76,11 @@ func TestFaultyShortWrite(t *testing.T) {
 	n, err := file.WriteAt([]byte("abcd"), 0)
 	wantErr(t, err, vfs.ErrNoSpace)
 	if n != 2 {
-		t.Fatalf("%d bytes written", n)
+		t.Fatalf("WriteAt wrote %d bytes, want 2", n)
 	}
 	rule.Remove()
 	if got := mustRead(t, f, "a"); string(got) != "ab" {
-		t.Fatalf("file holds %q", got)
+		t.Fatalf("file contents = %q, want \"ab\"", got)
 	}
 	must(t, file.Close())
 }
@@ -90,17 +90,17 @@ func TestFaultyFlipBit(t *testing.T) {
 	must(t, vfs.WriteFile(f, "a", []byte{0, 0, 0}))
 	rule := f.Inject(Rule{Op: OpRead | OpMap, FlipBit: 10, Times: 2})
 	if got := mustRead(t, f, "a"); got[0] != 0 || got[1] != 2 || got[2] != 0 {
-		t.Fatalf("read %v", got)
+		t.Fatalf("read with a flipped bit = %v, want [0 2 0]", got)
 	}
 	file, err := f.Open("a")
 	must(t, err)
 	data, unmap, ok, err := file.Map(3)
 	if err != nil || !ok || data[1] != 2 {
-		t.Fatalf("mapped %v %v %v", data, ok, err)
+		t.Fatalf("Map(3) = %v, %v, %v; want byte 1 to be 2, true, nil", data, ok, err)
 	}
 	must(t, unmap())
 	if got := mustRead(t, f, "a"); got[1] != 0 || rule.Hits() != 2 {
-		t.Fatalf("read %v after %d hits", got, rule.Hits())
+		t.Fatalf("read %v after %d hits, want byte 1 to be 0 after 2 hits", got, rule.Hits())
 	}
 	must(t, file.Close())
 }
@@ -118,12 +118,12 @@ func TestFaultySyncLiesAfterAFailure(t *testing.T) {
 	wantErr(t, file.SyncData(), errInjected)
 	must(t, file.SyncData())
 	if got := mustRead(t, m.CrashClone(CrashLose, 0), "a"); string(got) != "old" {
-		t.Fatalf("after the crash: %q", got)
+		t.Fatalf("contents after the crash = %q, want \"old\"", got)
 	}
 	// The earlier failure does not affect a new file with the same name.
 	must(t, vfs.WriteFile(f, "a", []byte("fresh")))
 	if got := mustRead(t, m.CrashClone(CrashLose, 0), "a"); string(got) != "fresh" {
-		t.Fatalf("after the crash: %q", got)
+		t.Fatalf("contents after the crash = %q, want \"fresh\"", got)
 	}
 }
 

@@ -80,14 +80,14 @@ func TestMemCrashLosesWhatWasNotSynced(t *testing.T) {
 	mustWrite(t, f, []byte("VOLATILE"), 0)
 	after := m.CrashClone(CrashLose, 0)
 	if got := mustRead(t, after, "a"); string(got) != "durable" {
-		t.Fatalf("lose: %q", got)
+		t.Fatalf("contents after CrashLose = %q, want \"durable\"", got)
 	}
 	if got := mustRead(t, m.CrashClone(CrashKeep, 0), "a"); string(got) != "VOLATILE" {
-		t.Fatalf("keep: %q", got)
+		t.Fatalf("contents after CrashKeep = %q, want \"VOLATILE\"", got)
 	}
 	must(t, f.SyncData())
 	if got := mustRead(t, m.CrashClone(CrashLose, 0), "a"); string(got) != "VOLATILE" {
-		t.Fatalf("after sync: %q", got)
+		t.Fatalf("contents after a sync and CrashLose = %q, want \"VOLATILE\"", got)
 	}
 	// Writes to one disk do not change the others.
 	g, err := after.OpenReadWrite("a")
@@ -172,7 +172,7 @@ func TestMemMount(t *testing.T) {
 	for _, m := range []*Mem{m, m.CrashClone(CrashKeep, 0)} {
 		for _, names := range [][2]string{{"d/disk/x", "d/x"}, {"d/y", "d/disk/new/y"}, {"d/y", "d/disk/old/y"}} {
 			if err := m.Rename(names[0], names[1]); !errors.Is(err, errCrossDevice) {
-				t.Errorf("%s to %s: %v", names[0], names[1], err)
+				t.Errorf("Rename(%q, %q) = %v, want errCrossDevice", names[0], names[1], err)
 			}
 		}
 		for what, err := range map[string]error{
@@ -182,7 +182,7 @@ func TestMemMount(t *testing.T) {
 			"remove":     m.Remove("d/disk"),
 		} {
 			if !errors.Is(err, errBusy) {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: error = %v, want errBusy", what, err)
 			}
 		}
 	}
@@ -213,7 +213,7 @@ func TestMemRandomCrashTearsBySector(t *testing.T) {
 		seen[string(shape)] = true
 	}
 	if len(seen) != 1<<sectors {
-		t.Fatalf("saw %d shapes of %d: %v", len(seen), 1<<sectors, seen)
+		t.Fatalf("crashes produced %d sector patterns, want %d: %v", len(seen), 1<<sectors, seen)
 	}
 }
 
@@ -225,7 +225,8 @@ func TestMemRandomCrashOfAGrowingFile(t *testing.T) {
 	for seed := range uint64(200) {
 		got := mustRead(t, m.CrashClone(CrashRandom, seed), "a")
 		if len(got) < 4 || len(got) > 3004 || string(got[:4]) != "head" {
-			t.Fatalf("seed %d: %d bytes, beginning %q", seed, len(got), got[:min(4, len(got))])
+			t.Fatalf("seed %d: the file has %d bytes starting with %q, want 4 to 3004 starting with \"head\"",
+				seed, len(got), got[:min(4, len(got))])
 		}
 		if tail := bytes.Trim(
 			bytes.Trim(got[4:], "n"),
@@ -239,7 +240,7 @@ func TestMemRandomCrashOfAGrowingFile(t *testing.T) {
 		sizes[len(got)] = true
 	}
 	if !sizes[4] || !sizes[3004] || len(sizes) < 10 {
-		t.Fatalf("only %d different lengths", len(sizes))
+		t.Fatalf("crashes produced %d different lengths, want at least 10, including 4 and 3004", len(sizes))
 	}
 }
 
@@ -251,13 +252,13 @@ func TestMemLostTruncationLosesNoWholeSector(t *testing.T) {
 	for seed := range uint64(50) {
 		got := mustRead(t, m.CrashClone(CrashRandom, seed), "a")
 		if !bytes.Equal(got, content[:len(got)]) {
-			t.Fatalf("seed %d: content changed", seed)
+			t.Fatalf("seed %d: the file is not a prefix of the original contents after the crash", seed)
 		}
 	}
 	mustWrite(t, f, []byte("new"), sectorBytes)
 	must(t, f.Sync())
 	if got := mustRead(t, m.CrashClone(CrashLose, 0), "a"); string(got[sectorBytes:]) != "new" {
-		t.Fatalf("after sync the tail is %q", got[sectorBytes:])
+		t.Fatalf("tail after a sync and a crash = %q, want \"new\"", got[sectorBytes:])
 	}
 }
 
@@ -273,7 +274,7 @@ func TestMemRandomCrashChoosesNamesOneByOne(t *testing.T) {
 		seen[fmt.Sprint(names)] = true
 	}
 	if len(seen) != 8 {
-		t.Fatalf("saw %d of 8 outcomes: %v", len(seen), seen)
+		t.Fatalf("crashes produced %d directory listings, want 8: %v", len(seen), seen)
 	}
 }
 
@@ -289,10 +290,10 @@ func TestMemRandomCrashOfARenameChain(t *testing.T) {
 		names, err := after.List("/")
 		must(t, err)
 		if len(names) != 1 {
-			t.Fatalf("seed %d: names %q", seed, names)
+			t.Fatalf("seed %d: List = %q, want one name", seed, names)
 		}
 		if got := mustRead(t, after, names[0]); string(got) != "x" {
-			t.Fatalf("seed %d: %q", seed, got)
+			t.Fatalf("seed %d: file contents = %q, want \"x\"", seed, got)
 		}
 	}
 }
@@ -328,7 +329,7 @@ func TestMemQuota(t *testing.T) {
 	m.SetQuota(4 * pageBytes)
 	f := mustCreate(t, m, "a", make([]byte, 2*pageBytes))
 	if got := m.UsedBytes(); got != 2*pageBytes {
-		t.Fatalf("%d bytes used", got)
+		t.Fatalf("UsedBytes() = %d, want %d", got, 2*pageBytes)
 	}
 	n, err := f.WriteAt(make([]byte, 3*pageBytes), 2*pageBytes)
 	wantErr(t, err, vfs.ErrNoSpace)
@@ -340,21 +341,21 @@ func TestMemQuota(t *testing.T) {
 	_, err = m.Lock("lock")
 	wantErr(t, err, vfs.ErrNoSpace)
 	if free, err := m.FreeBytes("/"); err != nil || free != 0 {
-		t.Fatalf("%d bytes free, %v", free, err)
+		t.Fatalf("FreeBytes on a full disk = %d, %v; want 0, nil", free, err)
 	}
 	mustWrite(t, f, make([]byte, 4*pageBytes), 0) // used pages may be overwritten
 	must(t, f.Truncate(pageBytes))
 	if free, err := m.FreeBytes("/"); err != nil || free != 3*pageBytes {
-		t.Fatalf("%d bytes free, %v", free, err)
+		t.Fatalf("FreeBytes after Truncate = %d, %v; want %d, nil", free, err, 3*pageBytes)
 	}
 	// The space of a removed file is released with its last handle.
 	must(t, m.Remove("a"))
 	if got := m.UsedBytes(); got != pageBytes {
-		t.Fatalf("%d bytes used with the name gone", got)
+		t.Fatalf("UsedBytes() after Remove of an open file = %d, want %d", got, pageBytes)
 	}
 	must(t, f.Close())
 	if got := m.UsedBytes(); got != 0 {
-		t.Fatalf("%d bytes used with the file gone", got)
+		t.Fatalf("UsedBytes() after Remove and Close = %d, want 0", got)
 	}
 }
 
@@ -364,7 +365,8 @@ func TestMemPreallocatedSpaceOutlastsAFullDisk(t *testing.T) {
 	f := mustCreate(t, m, "a", []byte("x"))
 	wantErr(t, f.Preallocate(5*pageBytes), vfs.ErrNoSpace)
 	if size, err := f.Size(); err != nil || size != 1 || m.UsedBytes() != pageBytes {
-		t.Fatalf("refused, yet size %d, used %d, %v", size, m.UsedBytes(), err)
+		t.Fatalf("after a failed Preallocate: size %d, %d bytes used, error %v; want 1, %d, nil",
+			size, m.UsedBytes(), err, pageBytes)
 	}
 	must(t, f.Preallocate(3*pageBytes))
 	g := mustCreate(t, m, "b", []byte("fills the disk"))
@@ -372,11 +374,11 @@ func TestMemPreallocatedSpaceOutlastsAFullDisk(t *testing.T) {
 	wantErr(t, err, vfs.ErrNoSpace)
 	mustWrite(t, f, make([]byte, 3*pageBytes), 0)
 	if got := m.UsedBytes(); got != 4*pageBytes {
-		t.Fatalf("%d bytes used", got)
+		t.Fatalf("UsedBytes() = %d, want %d", got, 4*pageBytes)
 	}
 	must(t, f.Sync())
 	if got := m.CrashClone(CrashLose, 0).UsedBytes(); got != 4*pageBytes {
-		t.Fatalf("%d bytes used after a crash", got)
+		t.Fatalf("UsedBytes() after a crash = %d, want %d", got, 4*pageBytes)
 	}
 	// Replacing a file releases its space, too.
 	must(t, m.Rename("b", "a"))
@@ -404,7 +406,7 @@ func TestMemStopAfter(t *testing.T) {
 		t.Fatalf("%d calls counted, want 5", m.Ops())
 	}
 	if got := mustRead(t, m.CrashClone(CrashLose, 0), "a"); string(got) != "x" {
-		t.Fatalf("found %q", got)
+		t.Fatalf("contents after the crash = %q, want \"x\"", got)
 	}
 }
 
@@ -434,10 +436,10 @@ func TestMemCorrupt(t *testing.T) {
 	f := mustCreate(t, m, "a", []byte("abc"))
 	must(t, m.Corrupt("a", 1, 0x20))
 	if got := mustRead(t, m, "a"); string(got) != "aBc" {
-		t.Fatalf("live: %q", got)
+		t.Fatalf("contents after Corrupt = %q, want \"aBc\"", got)
 	}
 	if got := mustRead(t, m.CrashClone(CrashLose, 0), "a"); string(got) != "aBc" {
-		t.Fatalf("durable: %q", got)
+		t.Fatalf("contents after Corrupt and a crash = %q, want \"aBc\"", got)
 	}
 	if m.Corrupt("a", 3, 1) == nil || m.Corrupt("no", 0, 1) == nil {
 		t.Fatal("a byte that is not there was changed")
@@ -450,7 +452,7 @@ func TestMemMapIsPoisonedWhenUnmapped(t *testing.T) {
 	f := mustCreate(t, m, "a", []byte("abc"))
 	data, unmap, ok, err := f.Map(3)
 	if err != nil || !ok || string(data) != "abc" {
-		t.Fatalf("%q %v %v", data, ok, err)
+		t.Fatalf("Map(3) = %q, %v, %v; want \"abc\", true, nil", data, ok, err)
 	}
 	mustWrite(t, f, []byte("x"), 0)
 	must(t, unmap())
@@ -458,15 +460,15 @@ func TestMemMapIsPoisonedWhenUnmapped(t *testing.T) {
 		t.Fatal("memory stays readable after unmap")
 	}
 	if unmap() == nil {
-		t.Fatal("unmapped twice")
+		t.Fatal("the second unmap succeeded, want an error")
 	}
 }
 
 func TestOpString(t *testing.T) {
 	if got := (OpCreate | OpMap).String(); got != "create|map" {
-		t.Fatal(got)
+		t.Fatalf("(OpCreate | OpMap).String() = %q, want \"create|map\"", got)
 	}
 	if got := OpAny.String(); len(got) == 0 || OpChange&^OpAny != 0 {
-		t.Fatal(got)
+		t.Fatalf("OpAny.String() = %q, want a nonempty set that includes OpChange", got)
 	}
 }

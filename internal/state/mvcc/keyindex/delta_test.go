@@ -30,7 +30,7 @@ func TestDeltas(t *testing.T) {
 		now.mod[at] = int64(100 + c)
 		tree.Put(fmt.Appendf(nil, "k%02d", at), putEntry(now.mod[at]))
 		if n := tree.root.n; n.side.deltas.count() != (c+1)%(maxDeltas+1) {
-			t.Fatalf("after %d changes: %d deltas", c+1, n.side.deltas.count())
+			t.Fatalf("after %d changes: got %d deltas, want %d", c+1, n.side.deltas.count(), (c+1)%(maxDeltas+1))
 		}
 		now.root = tree.Freeze()
 		moments = append(moments, now)
@@ -49,7 +49,7 @@ func TestDeltas(t *testing.T) {
 			return true
 		})
 		if i != keys {
-			t.Errorf("after %d changes: %d keys", c, i)
+			t.Errorf("after %d changes: the scan visited %d keys, want %d", c, i, keys)
 		}
 	}
 }
@@ -65,7 +65,7 @@ func TestDeltasMove(t *testing.T) {
 	tree.Freeze()
 	tree.Put([]byte("k3x"), putEntry(51))
 	if e, _ := tree.Get([]byte("k7")); e.Mod.Main != 50 {
-		t.Errorf("k7 is at %v behind an insert", e.Mod)
+		t.Errorf("revision of k7 after an insert = %v, want 50", e.Mod)
 	}
 	tree.Freeze()
 	tree.Put([]byte("k8"), putEntry(52))
@@ -81,7 +81,7 @@ func TestDeltasMove(t *testing.T) {
 		}
 	}
 	if e, _ := old.Get([]byte("k7")); e.Mod.Main != 9 {
-		t.Errorf("the old root shows k7 at %v", e.Mod)
+		t.Errorf("revision of k7 in the old root = %v, want 9", e.Mod)
 	}
 	if err := tree.check(); err != nil {
 		t.Fatal(err)

@@ -21,19 +21,19 @@ func TestExtremesAreKept(t *testing.T) {
 		return n
 	}
 	if n := unknown(); n < keys/maxSlots {
-		t.Fatalf("%d nodes", n)
+		t.Fatalf("%d nodes have unknown extremes, want at least %d", n, keys/maxSlots)
 	}
 	for i := range 3 {
 		if all, found := tree.Peek().AllCompare(nil, nil, Version, 0, holds); !all || !found {
 			t.Fatal("there is a key without a version")
 		}
 		if n := unknown(); n != 0 {
-			t.Errorf("%d nodes were not looked at", n)
+			t.Errorf("%d nodes still have unknown extremes, want 0", n)
 		}
 		tree.Freeze()
 		tree.Put([]byte("another key"), putEntry(1<<40+int64(i)))
 		if n := unknown(); n == 0 || n > 10 {
-			t.Errorf("a put made %d nodes unknown", n)
+			t.Errorf("a Put invalidated the extremes of %d nodes, want 1 to 10", n)
 		}
 	}
 }

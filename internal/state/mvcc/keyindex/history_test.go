@@ -37,7 +37,7 @@ func TestHotKey(t *testing.T) {
 		for d := range int64(2) {
 			mod, _, ok := root.At(hot, first+2*i+d)
 			if !ok || mod.Main != first+2*i {
-				t.Fatalf("At(%d) = %v, %v", first+2*i+d, mod, ok)
+				t.Fatalf("At(%d) = %v, %v; want revision %d, true", first+2*i+d, mod, ok, first+2*i)
 			}
 		}
 	}
@@ -67,12 +67,12 @@ func TestHotKey(t *testing.T) {
 	for at := first; at <= first+2*versions; at += 999 {
 		tree.Compact(hot, at, func(r base.Revision) {
 			if seen[r] {
-				t.Fatalf("%v is reported twice", r)
+				t.Fatalf("Compact reported revision %v twice", r)
 			}
 			seen[r] = true
 		})
 		if err := tree.check(); err != nil {
-			t.Fatalf("compacted at %d: %v", at, err)
+			t.Fatalf("invalid tree after compacting at %d: %v", at, err)
 		}
 		tree.Freeze()
 	}
@@ -105,7 +105,7 @@ func TestChainIsShort(t *testing.T) {
 			}
 		}
 		if p, _ := h.floor(newest, rev); h.at(p).main != rev {
-			t.Fatalf("floor(%d) is %d", rev, h.at(p).main)
+			t.Fatalf("floor(%d) = %d, want the same revision", rev, h.at(p).main)
 		}
 		worst = max(worst, steps)
 	}
@@ -164,13 +164,13 @@ func TestCompactRules(t *testing.T) {
 			t.Errorf("%s: dropped %s, left %s; want %s, %s", c.name, got, left, c.dropped, c.left)
 		}
 		if err := tree.check(); err != nil {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: invalid tree: %v", c.name, err)
 		}
 		if c.dropped == "[]" && tree.root.n != before.top.n {
 			t.Errorf("%s: a copy was made although nothing changed", c.name)
 		}
 	}
-	New().Compact([]byte("k"), 5, func(r base.Revision) { t.Errorf("%v of an absent key", r) })
+	New().Compact([]byte("k"), 5, func(r base.Revision) { t.Errorf("Compact of an absent key reported %v", r) })
 }
 
 // TestMergeKeepsHistory merges leaves with and without cut chains, with the longer log on
@@ -215,13 +215,13 @@ func TestMergeKeepsHistory(t *testing.T) {
 			t.Errorf("%v: the leaves did not merge", c)
 		}
 		if err := tree.check(); err != nil {
-			t.Errorf("%v: %v", c, err)
+			t.Errorf("%v: invalid tree: %v", c, err)
 		}
 		if err := compare(tree.Peek(), m, nil, nil, rev/2); err != nil {
-			t.Errorf("%v: %v", c, err)
+			t.Errorf("%v: the tree differs from the model: %v", c, err)
 		}
 		if err := compare(root, was, nil, nil, rev/2); err != nil {
-			t.Errorf("%v: frozen root: %v", c, err)
+			t.Errorf("%v: the frozen root differs from the model: %v", c, err)
 		}
 	}
 }

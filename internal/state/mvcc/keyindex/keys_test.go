@@ -37,7 +37,7 @@ func contents(k keys) []string {
 // common prefixes.
 func TestKeysSearch(t *testing.T) {
 	if i, ok := (keys{}).search([]byte("k")); i != 0 || ok {
-		t.Errorf("search in no keys = %d, %v", i, ok)
+		t.Errorf("search in an empty set = %d, %v; want 0, false", i, ok)
 	}
 	for _, prefix := range []string{"", "\x00", "/registry/pods/", strings.Repeat("p", 70_000)} {
 		var in, all []string
@@ -57,7 +57,7 @@ func TestKeysSearch(t *testing.T) {
 		)
 		set := keys{pack(split(in))}
 		if err := checkKeys(set, nil, nil); err != nil {
-			t.Fatalf("prefix of %d bytes: %v", len(prefix), err)
+			t.Fatalf("invalid key set with a prefix of %d bytes: %v", len(prefix), err)
 		}
 		b, body := packLeaf(split(in), make([]slot, len(in)))
 		if err := checkDir(dir{b}, body, nil, nil); err != nil {
@@ -180,7 +180,8 @@ func TestSeparator(t *testing.T) {
 		for _, right := range edgeKeys[i+1:] {
 			sep := string(separator(split([]string{left})[0], split([]string{right})[0]))
 			if sep <= left || sep > right || !strings.HasPrefix(right, sep) {
-				t.Errorf("separator(%q, %q) = %q", left, right, sep)
+				t.Errorf("separator(%q, %q) = %q, want a prefix of the right key that sorts after the left key",
+					left, right, sep)
 			}
 		}
 	}

@@ -30,11 +30,11 @@ func TestLoader(t *testing.T) {
 			}
 			tree := l.Tree()
 			if err := tree.check(); err != nil {
-				t.Fatalf("%s, %d keys: %v", name, len(m), err)
+				t.Fatalf("%s, %d keys: invalid tree: %v", name, len(m), err)
 			}
 			root, was := tree.Freeze(), m.clone()
 			if err := compare(root, was, nil, nil, 5000); err != nil {
-				t.Fatalf("%s, %d keys: %v", name, len(m), err)
+				t.Fatalf("%s, %d keys: the tree differs from the model: %v", name, len(m), err)
 			}
 			for i := range 200 {
 				key, e := makeKey(r), putEntry(int64(200_000+i))
@@ -42,10 +42,10 @@ func TestLoader(t *testing.T) {
 				m.put(key, e)
 			}
 			if err := tree.check(); err != nil {
-				t.Fatalf("%s, %d keys, then puts: %v", name, len(m), err)
+				t.Fatalf("%s, %d keys: invalid tree after puts: %v", name, len(m), err)
 			}
 			if err := compare(tree.Peek(), m, nil, nil, 5000); err != nil {
-				t.Fatalf("%s, %d keys, then puts: %v", name, len(m), err)
+				t.Fatalf("%s, %d keys: the tree differs from the model after puts: %v", name, len(m), err)
 			}
 			if err := compare(root, was, nil, nil, 5000); err != nil {
 				t.Fatalf("%s, %d keys, root before the puts: %v", name, len(m), err)
@@ -80,7 +80,7 @@ func mustPanic(t *testing.T, f func()) string {
 		f()
 	}()
 	if text == "" {
-		t.Error("no panic")
+		t.Error("the call returned normally, want a panic")
 	}
 	return text
 }
@@ -158,9 +158,9 @@ func TestEmpty(t *testing.T) {
 		if _, _, ok := r.At([]byte("k"), 9); ok {
 			t.Error("an empty root has versions")
 		}
-		r.Scan(nil, nil, func([]byte, Entry) bool { t.Error("Scan yields"); return true })
-		r.ScanAt(nil, nil, 9, func([]byte, base.Revision) bool { t.Error("ScanAt yields"); return true })
-		r.ScanAll(nil, nil, func([]byte, []Old, Entry) bool { t.Error("ScanAll yields"); return true })
+		r.Scan(nil, nil, func([]byte, Entry) bool { t.Error("Scan found a key"); return true })
+		r.ScanAt(nil, nil, 9, func([]byte, base.Revision) bool { t.Error("ScanAt found a key"); return true })
+		r.ScanAll(nil, nil, func([]byte, []Old, Entry) bool { t.Error("ScanAll found a key"); return true })
 	}
 }
 
@@ -184,15 +184,15 @@ func TestAppend(t *testing.T) {
 		}
 		tree := all.Tree()
 		if err := tree.check(); err != nil {
-			t.Fatalf("%v: %v", cuts, err)
+			t.Fatalf("cuts %v: invalid tree: %v", cuts, err)
 		}
 		for k := range keys {
 			if e, ok := tree.Get(fmt.Appendf(nil, "key-%04d", k)); !ok || e.Mod.Main != int64(k+2) {
-				t.Fatalf("%v: key %d is at %v, %v", cuts, k, e.Mod, ok)
+				t.Fatalf("cuts %v: Get of key %d = %v, %v; want revision %d, true", cuts, k, e.Mod, ok, k+2)
 			}
 		}
 		if tree.Len() != keys {
-			t.Fatalf("%v: %d keys", cuts, tree.Len())
+			t.Fatalf("cuts %v: Len() = %d, want %d", cuts, tree.Len(), keys)
 		}
 	}
 }
@@ -206,7 +206,7 @@ func TestAppendOutOfOrder(t *testing.T) {
 		func() {
 			defer func() {
 				if recover() == nil {
-					t.Errorf("%q was appended to \"b\"", second)
+					t.Errorf("appending %q to \"b\" did not panic", second)
 				}
 			}()
 			l.Append(o)

@@ -91,7 +91,7 @@ func TestReadsAllocateNothing(t *testing.T) {
 		// Under the race detector, sync.Pool drops items at random, so scans may have to allocate their
 		// scratch buffers.
 		if got := testing.AllocsPerRun(100, read); got > 0 && !(raceEnabled && got <= 3) {
-			t.Errorf("%s makes %.0f allocations", name, got)
+			t.Errorf("%s allocates %.0f times, want 0", name, got)
 		}
 	}
 }

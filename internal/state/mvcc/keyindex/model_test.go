@@ -297,7 +297,7 @@ func TestModel(t *testing.T) {
 					steps /= 4
 				}
 				if err := runModel(seed, steps, makeKey); err != nil {
-					t.Fatalf("seed %d: %v", seed, err)
+					t.Fatalf("seed %d: the model test failed: %v", seed, err)
 				}
 			}
 		})
@@ -496,7 +496,8 @@ func TestScanStops(t *testing.T) {
 		})
 		for _, got := range [][][]byte{scan, at, all} {
 			if len(got) != limit || string(got[limit-1]) != fmt.Sprintf("%04d", 99+limit) {
-				t.Errorf("limit %d: %d keys, last %q", limit, len(got), got[len(got)-1])
+				t.Errorf("limit %d: got %d keys ending with %q, want the limit, ending with %04d",
+					limit, len(got), got[len(got)-1], 99+limit)
 			}
 		}
 	}

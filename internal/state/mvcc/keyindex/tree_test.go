@@ -74,22 +74,25 @@ func TestGrowAndEmpty(t *testing.T) {
 				tree.Compact(key(i), int64(n+10), func(base.Revision) {})
 				if c%3000 == 0 {
 					if err := tree.check(); err != nil {
-						t.Fatalf("in %s, out %s, %d removed: %v", inName, outName, c, err)
+						t.Fatalf("insertion order %s, removal order %s: invalid tree after %d removals: %v",
+							inName, outName, c, err)
 					}
 					tree.Freeze()
 				}
 				if c == n*9/10 {
 					// If keys are removed in random order, neighbors must have merged.
 					if leaves := countLeaves(tree.root.n); leaves > n/10/8 {
-						t.Errorf("in %s, out %s: %d keys in %d leaves", inName, outName, n/10, leaves)
+						t.Errorf("insertion order %s, removal order %s: %d keys occupy %d leaves, want at most %d",
+							inName, outName, n/10, leaves, n/10/8)
 					}
 				}
 			}
 			if tree.root.n != nil || tree.check() != nil {
-				t.Errorf("in %s, out %s: something is left", inName, outName)
+				t.Errorf("insertion order %s, removal order %s: the tree is not empty and valid at the end",
+					inName, outName)
 			}
 			if got := full.CountAt(nil, nil, int64(n+10)); got != 0 {
-				t.Errorf("%d live keys among tombstones", got)
+				t.Errorf("CountAt with only tombstones = %d, want 0", got)
 			}
 			all := 0
 			full.ScanAll(nil, nil, func([]byte, []Old, Entry) bool { all++; return true })
@@ -123,7 +126,7 @@ func TestHugeKeys(t *testing.T) {
 		m.put(string(key), putEntry(rev))
 		clear(key) // the tree has its own copy
 		if err := tree.check(); err != nil {
-			t.Fatalf("after revision %d: %v", rev, err)
+			t.Fatalf("invalid tree after revision %d: %v", rev, err)
 		}
 	}
 	for i := range 70 {
@@ -135,14 +138,14 @@ func TestHugeKeys(t *testing.T) {
 	}
 	for _, key := range m.sorted() {
 		if e, ok := tree.Get([]byte(key)); !ok || e != m[key].latest {
-			t.Fatalf("key of %d bytes: %v, %v", len(key), e, ok)
+			t.Fatalf("Get of a %d-byte key = %v, %v; want %v, true", len(key), e, ok, m[key].latest)
 		}
 	}
 	root := tree.Freeze()
 	var got []string
 	root.Scan(nil, nil, func(key []byte, _ Entry) bool { got = append(got, string(key)); return true })
 	if !slices.Equal(got, m.sorted()) {
-		t.Error("a scan gives other keys")
+		t.Error("Scan returned different keys from the model")
 	}
 	for key := range m {
 		rev++
@@ -153,7 +156,7 @@ func TestHugeKeys(t *testing.T) {
 		}
 	}
 	if tree.root.n != nil {
-		t.Error("something is left")
+		t.Error("the tree still has a root node, want it empty")
 	}
 }
 
@@ -176,11 +179,11 @@ func TestConcurrentReaders(t *testing.T) {
 					}
 					for _, o := range olds {
 						if !o.Rev.Less(e.Mod) {
-							t.Errorf("key %s: older version %v, latest %v", k, o.Rev, e.Mod)
+							t.Errorf("key %s: older version %v is not before the latest, %v", k, o.Rev, e.Mod)
 						}
 					}
 					if e.Mod.Main != first {
-						t.Errorf("key %s is at %v, others at %d", k, e.Mod, first)
+						t.Errorf("key %s has revision %v, want %d like the other keys", k, e.Mod, first)
 					}
 					seen++
 					return true
@@ -189,7 +192,7 @@ func TestConcurrentReaders(t *testing.T) {
 					t.Errorf("%d keys seen, %d counted, want %d", seen, r.Count(nil, nil), keys)
 				}
 				if mod, _, ok := r.At(key(7), first); !ok || mod.Main != first {
-					t.Errorf("At(%d) = %v, %v", first, mod, ok)
+					t.Errorf("At(%d) = %v, %v; want the same revision, true", first, mod, ok)
 				}
 			}
 		})

@@ -156,29 +156,30 @@ func TestKMS(t *testing.T) {
 		one := s.encrypt(r.Keys())
 		if got := r.Status(); got.Key != keyID(1) || got.DataKeys != 1 || got.Err != nil || got.Source != "kms" ||
 			!got.Encrypting {
-			t.Errorf("%+v", got)
+			t.Errorf("Status() = %+v, want encryption under KMS key 1 with one data key and no error", got)
 		}
 
 		s.kms.change(func() { s.kms.rotate(2) })
 		s.pass(time.Minute + time.Second)
 		if got := r.Status(); got.Key != keyID(2) || got.DataKeys != 1 {
-			t.Errorf("after a rotation in the KMS: %+v", got)
+			t.Errorf("Status() after a rotation in the KMS = %+v, want key 2 and one data key", got)
 		}
 
 		// A running member does not need the KMS, even when a rotation is due.
 		s.kms.change(func() { s.kms.down = errors.New("connection refused") })
 		s.pass(2 * time.Hour)
 		if got := r.Status(); got.Key != keyID(2) || got.DataKeys != 1 || got.Err == nil || got.Failures < 700 {
-			t.Errorf("without the KMS: %+v", got)
+			t.Errorf("Status() without the KMS = %+v, want key 2, one data key, an error and at least 700 failures",
+				got)
 		}
 		two := s.encrypt(r.Keys())
 		if n := s.logged("goes on with its data keys"); n != 1 {
-			t.Errorf("%d warnings", n)
+			t.Errorf("the KMS failure was logged %d times, want 1", n)
 		}
 		s.kms.change(func() { s.kms.down = nil })
 		s.pass(11 * time.Second)
 		if got := r.Status(); got.DataKeys != 2 || got.Err != nil || got.Age > 11*time.Second {
-			t.Errorf("with the KMS again: %+v", got)
+			t.Errorf("Status() after the KMS recovered = %+v, want 2 data keys, a recent one, and no error", got)
 		}
 		s.canRead(r.Keys(), one, two, s.encrypt(r.Keys()))
 		s.canRead(s.start(kmsSource).Keys(), one, two)
@@ -186,7 +187,7 @@ func TestKMS(t *testing.T) {
 
 		entries, err := keyring.Describe(s.disk, memberDir)
 		if err != nil || len(entries) != 2 || entries[0].Key != keyID(2) || entries[0].Annotations[annotation] == nil {
-			t.Errorf("%+v, error %v", entries, err)
+			t.Errorf("Describe = %+v, %v; want 2 entries, the first under key 2 with an annotation", entries, err)
 		}
 	})
 }
@@ -222,13 +223,13 @@ func TestKMSLater(t *testing.T) {
 			o := s.options(kmsSource)
 			o.AskForTime = func() { asked++ }
 			if _, err := keyring.Open(t.Context(), o); err != nil {
-				t.Fatalf("%s: %v", what, err)
+				t.Fatalf("%s: Open failed: %v", what, err)
 			}
 			if took := time.Since(begin); took < time.Minute || took > time.Minute+6*time.Second || asked < 12 {
 				t.Errorf("%s started after %v and asked %d times for more", what, took, asked)
 			}
 			if line := s.logs.All()[before]; !strings.Contains(line.ContextMap()["error"].(string), "no such file") {
-				t.Errorf("%s logged %v", what, line)
+				t.Errorf("%s: log entry = %v, want an error containing \"no such file\"", what, line)
 			}
 		}
 		s.kms.down = errors.New("no such file or directory")
@@ -237,10 +238,10 @@ func TestKMSLater(t *testing.T) {
 			kmsSource,
 		); !strings.Contains(got, `encrypted under the key "kms-key-1" (kms)`) ||
 			!strings.Contains(got, "no such file") {
-			t.Error(got)
+			t.Errorf("error = %q, want it to name kms-key-1 and contain \"no such file\"", got)
 		}
 		if took := time.Since(begin); took < 5*time.Minute || took > 6*time.Minute {
-			t.Errorf("gave up after %v", took)
+			t.Errorf("Open gave up after %v, want 5 to 6 minutes", took)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -292,7 +293,7 @@ func TestBadKMS(t *testing.T) {
 				s := newHarness(t)
 				s.kms.change(func() { c.change(s.kms) })
 				if got := s.failure(kmsSource); !strings.Contains(got, c.want) {
-					t.Errorf("%s, want %s", got, c.want)
+					t.Errorf("error = %q, want it to contain %q", got, c.want)
 				}
 				if entries, err := keyring.Describe(s.disk, memberDir); entries != nil || err != nil {
 					t.Errorf("%d data keys are in the keyring, error %v", len(entries), err)
@@ -313,7 +314,7 @@ func TestKMSRotatesBetweenCalls(t *testing.T) {
 		}
 		r := s.start(kmsSource)
 		if got := r.Status(); got.Key != keyID(2) || s.kms.calls["encrypt"] != 2 {
-			t.Errorf("%+v after %v", got, s.kms.calls)
+			t.Errorf("Status() = %+v after KMS calls %v, want key 2 after 2 encrypt calls", got, s.kms.calls)
 		}
 	})
 }

@@ -19,7 +19,7 @@ func TestRunProgram(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out, err := keyring.RunProgram(t.Context(), "pwd", nil); err != nil || string(out) != dir+"\n" {
-		t.Errorf("%q, error %v", out, err)
+		t.Errorf("RunProgram(\"pwd\") = %q, %v; want %q, nil", out, err, dir+"\n")
 	}
 	for program, want := range map[string]string{
 		"false":            "exit status 1; run it as this user",
@@ -27,7 +27,7 @@ func TestRunProgram(t *testing.T) {
 		"/no/such/program": "no such file",
 	} {
 		if _, err := keyring.RunProgram(t.Context(), program, nil); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", program, err)
+			t.Errorf("RunProgram(%q) error = %v, want it to contain %q", program, err, want)
 		}
 	}
 }

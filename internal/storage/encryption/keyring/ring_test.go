@@ -23,19 +23,19 @@ func TestOffMeansAbsent(t *testing.T) {
 	for _, spec := range []string{"", "plain", "plain," + fileSource} {
 		r := s.start(spec)
 		if r != nil || r.Keys() != nil || r.Status() != (keyring.Status{}) {
-			t.Errorf("%q: there is a keyring", spec)
+			t.Errorf("sources %q: got a keyring, want none", spec)
 		}
 		r.Run(t.Context())
 		s.must(r.Forget(nil))
 		if r.Rotate(t.Context()) == nil {
-			t.Errorf("%q: a rotation works", spec)
+			t.Errorf("sources %q: Rotate succeeded, want an error", spec)
 		}
 	}
 	if keys, err := keyring.Unlock(t.Context(), s.options("")); keys != nil || err != nil {
-		t.Errorf("keys %v, error %v", keys, err)
+		t.Errorf("Unlock without sources = %v, %v; want nil, nil", keys, err)
 	}
 	if now := s.disk.Ops(); now != before {
-		t.Errorf("%d operations on the disk", now-before)
+		t.Errorf("got %d disk operations, want none", now-before)
 	}
 }
 
@@ -55,7 +55,8 @@ func TestSources(t *testing.T) {
 		} {
 			r := s.start(c.spec)
 			if got := r.Status(); got.Key != c.key || got.Source != c.source || got.DataKeys != 1 || got.Err != nil {
-				t.Errorf("%s: %+v", c.spec, got)
+				t.Errorf("%s: Status() = %+v, want key %q from %q, one data key and no error",
+					c.spec, got, c.key, c.source)
 			}
 			files = append(files, s.encrypt(r.Keys()))
 			s.canRead(r.Keys(), files...)
@@ -79,7 +80,7 @@ func TestErrors(t *testing.T) {
 		fails := func(spec, want string) {
 			t.Helper()
 			if got := s.failure(spec); !strings.Contains(got, want) {
-				t.Errorf("%q: %s, want %s", spec, got, want)
+				t.Errorf("sources %q: error = %q, want it to contain %q", spec, got, want)
 			}
 		}
 		fails(fileSource, "--encryption-key: file:etc/keys: open etc/keys: file does not exist")
@@ -121,7 +122,7 @@ func TestNewOuterKey(t *testing.T) {
 		s.setKeys("new", "old")
 		s.pass(time.Minute + time.Second)
 		if got := r.Status(); got.Key != "new" || s.logged(`is now "new"; "old" is no longer needed here`) != 1 {
-			t.Errorf("%+v", got)
+			t.Errorf("Status() = %+v, want key \"new\" and the change logged once", got)
 		}
 		s.setKeys("new")
 		s.canRead(s.start(fileSource).Keys(), f)
@@ -143,14 +144,14 @@ func TestRotation(t *testing.T) {
 			r := s.start(fileSource)
 			f := s.encrypt(r.Keys())
 			if got := s.number(f); got != 2*i+1 {
-				t.Errorf("start %d uses data key %d", i, got)
+				t.Errorf("start %d uses data key %d, want %d", i, got, 2*i+1)
 			}
 			ctx, cancel := context.WithCancel(t.Context())
 			go r.Run(ctx)
 			s.pass(week + time.Minute)
 			files = append(files, f, s.encrypt(r.Keys()))
 			if got := s.number(files[len(files)-1]); got != 2*i+2 || r.Keys().Outdated(1) {
-				t.Errorf("data key %d after a week", got)
+				t.Errorf("data key after a week = %d, want %d, with key 1 not outdated", got, 2*i+2)
 			}
 			cancel()
 			s.pass(week)
@@ -158,7 +159,7 @@ func TestRotation(t *testing.T) {
 		r := s.start(fileSource)
 		s.canRead(r.Keys(), files...)
 		if got := r.Status(); got.DataKeys != 7 || got.Age != 0 {
-			t.Errorf("%+v", got)
+			t.Errorf("Status() = %+v, want 7 data keys and age 0", got)
 		}
 	})
 }
@@ -190,12 +191,12 @@ func TestRotateAndForget(t *testing.T) {
 		}
 		s.must(r.Forget(use()))
 		if got := r.Status().DataKeys; got != 1 {
-			t.Errorf("%d data keys", got)
+			t.Errorf("got %d data keys after Forget, want 1", got)
 		}
 
 		r = s.start("plain," + fileSource)
 		if r.Keys().Enabled() || !r.Keys().Outdated(3) || r.Status().Encrypting {
-			t.Error("new files are encrypted")
+			t.Error("with \"plain\" first, want encryption disabled and data key 3 outdated")
 		}
 		s.must(r.Forget(use(3)))
 		s.failure("")
@@ -219,7 +220,7 @@ func TestLostKeyring(t *testing.T) {
 		s.must(vfs.WriteFile(s.disk, memberDir+"/snap/00000000000fffff.ckpt", []byte("KEELCRYP, and then damage")))
 		s.must(s.disk.Remove(memberDir + "/keyring"))
 		if got := s.failure(""); !strings.Contains(got, `under the key "a" (file)`) {
-			t.Error(got)
+			t.Errorf("error = %q, want it to name key \"a\" from a file", got)
 		}
 		r = s.start(fileSource)
 		s.canRead(r.Keys(), f)
@@ -228,7 +229,7 @@ func TestLostKeyring(t *testing.T) {
 			memberDir,
 		); len(entries) != 2 || err != nil ||
 			s.logged("the keyring is lost") != 2 {
-			t.Errorf("%d data keys, error %v", len(entries), err)
+			t.Errorf("got %d data keys (error: %v), want 2, and the lost keyring logged twice", len(entries), err)
 		}
 		if _, err := s.disk.Stat(memberDir + "/keyring"); err != nil {
 			t.Error(err)
@@ -241,12 +242,12 @@ func TestWarnsOfKeysInside(t *testing.T) {
 	s.must(vfs.WriteFile(s.disk, "data/keys", []byte(keyText("a"))))
 	s.start("file:data/keys")
 	if s.logged("inside the data") != 1 {
-		t.Error("no warning")
+		t.Error("want exactly one warning about a key file inside the data directory")
 	}
 	s.must(vfs.WriteFile(s.disk, "data.keys", []byte(keyText("a"))))
 	s.start("file:data.keys")
 	if s.logged("inside the data") != 1 {
-		t.Error("a warning about another directory")
+		t.Error("a key file outside the data directory caused a warning")
 	}
 }
 
@@ -263,7 +264,7 @@ func FuzzKeyring(f *testing.F) {
 			t.Fatal(err)
 		}
 		if entries, err := keyring.Describe(disk, "."); (err == nil) != (len(entries) > 0) {
-			t.Errorf("%d data keys, error %v", len(entries), err)
+			t.Errorf("Describe returned %d data keys and error %v, want either keys or an error", len(entries), err)
 		}
 	})
 }
@@ -292,7 +293,7 @@ func TestCrash(t *testing.T) {
 				crashes++
 			}
 			if t.Failed() {
-				t.Fatalf("crash before %s of %s", op, name)
+				t.Fatalf("the check failed after a crash before %s of %s", op, name)
 			}
 		})
 		r = s.start(fileSource)
@@ -305,7 +306,8 @@ func TestCrash(t *testing.T) {
 		files = files[1:]
 		s.must(r.Forget(func(uint32) bool { return false }))
 		if got := r.Status(); got.Key != "new" || got.DataKeys != 1 || crashes < 4*4*5 {
-			t.Errorf("%+v after %d crashes", got, crashes)
+			t.Errorf("Status() = %+v after %d crashes, want key \"new\", one data key and at least 80 crashes",
+				got, crashes)
 		}
 	})
 }
@@ -323,7 +325,7 @@ func TestFailingDisk(t *testing.T) {
 		disk.Inject(memfs.Rule{Op: op, Err: vfs.ErrNoSpace})
 		err = r.Rotate(t.Context())
 		if got := s.number(s.encrypt(r.Keys())); err == nil || got != 1 {
-			t.Errorf("%s fails: data key %d is used, error %v", op, got, err)
+			t.Errorf("with %s failing: got data key %d and error %v, want key 1 and an error", op, got, err)
 		}
 		if r.Status().Err == nil {
 			t.Errorf("%s fails: the status does not say so", op)
@@ -347,7 +349,7 @@ func TestParseSources(t *testing.T) {
 		_, err := keyring.ParseSources(spec)
 		if want == "" && err != nil ||
 			want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret("a"))) {
-			t.Errorf("%s: %v", spec, err)
+			t.Errorf("ParseSources(%q) error = %v, want %q and no secret", spec, err, want)
 		}
 	}
 }
@@ -357,11 +359,11 @@ func TestNewKeyLine(t *testing.T) {
 		s := newHarness(t)
 		line, err := keyring.NewKeyLine(s.options("").Clock, strings.NewReader(strings.Repeat("secret ", 5)))
 		if err != nil || line != "2000-01-01-7365:Y3JldCBzZWNyZXQgc2VjcmV0IHNlY3JldCBzZWNyZXQ=" {
-			t.Errorf("%s, error %v", line, err)
+			t.Errorf("NewKeyLine = %q, %v; want key 2000-01-01-7365 with the expected secret", line, err)
 		}
 		s.env["KEYS"] = line
 		if got := s.start("env:KEYS").Status().Key; got != "2000-01-01-7365" {
-			t.Error(got)
+			t.Errorf("Status().Key = %q, want \"2000-01-01-7365\"", got)
 		}
 	})
 }
