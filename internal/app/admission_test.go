@@ -30,7 +30,7 @@ import (
 	"keelson/internal/base/wire"
 	"keelson/internal/config"
 	"keelson/internal/server/admission"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // TestLimitsFile checks what a client sees as the limits file goes from valid to invalid to empty.
@@ -167,7 +167,7 @@ func TestAdmissionIsReported(t *testing.T) {
 			FS:          memfs.NewMem(),
 			Clock:       clock.Real{},
 			Logger:      zap.New(core),
-			Metrics:     obs.NewMetrics(registry, obs.MetricsOptions{}),
+			Metrics:     observability.NewMetrics(registry, observability.MetricsOptions{}),
 			Rand:        rand.New(rand.NewPCG(1, 2)),
 			LockDB:      noEtcd,
 			Getenv:      keyIn,

@@ -8,7 +8,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/config/tlsconf"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 const (
@@ -41,7 +41,7 @@ func (n *Node) checkCertificates() {
 
 // ending describes the member's certificates that have expired or will expire soon. It returns "" if there are
 // none.
-func (s sides) ending(now time.Time, m *obs.Metrics) string {
+func (s sides) ending(now time.Time, m *observability.Metrics) string {
 	var all []string
 	for _, own := range []struct {
 		endpoint string

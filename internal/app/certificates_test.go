@@ -8,7 +8,7 @@ import (
 
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs/memfs"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // TestCertificatesThatEnd checks that a certificate is reported during the 30 days before it expires and after it
@@ -24,7 +24,7 @@ func TestCertificatesThatEnd(t *testing.T) {
 		t.Fatalf("the certificate expires in %f days, want about 365", days)
 	}
 	registry := prometheus.NewRegistry()
-	m := obs.NewMetrics(registry, obs.MetricsOptions{})
+	m := observability.NewMetrics(registry, observability.MetricsOptions{})
 	const day = 24 * time.Hour
 	for _, row := range []struct {
 		left time.Duration

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/config"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 	"keelson/internal/testing/ports"
 )
 
@@ -50,7 +50,7 @@ func startServingNodes(t *testing.T, count int) []*servingNode {
 		var err error
 		n.Node, err = StartNode(t.Context(), &cfg, Outside{
 			FS: n.disk, Clock: clock.Real{}, Logger: zap.NewNop(), Rand: rand.New(rand.NewPCG(1, uint64(i))),
-			Metrics: obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{Clock: clock.Real{}}),
+			Metrics: observability.NewMetrics(prometheus.NewRegistry(), observability.MetricsOptions{Clock: clock.Real{}}),
 			Sizes:   Sizes{WALSegmentBytes: 64 << 10, RevlogSegmentBytes: 64 << 10}, LockDB: noEtcd,
 		})
 		must(t, err)

@@ -8,7 +8,7 @@ import (
 
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // These constants divide the file descriptor limit so that some descriptors always remain for files.
@@ -35,7 +35,7 @@ func clientConns() int {
 }
 
 func openFiles() int {
-	limit, err := obs.DescriptorLimit()
+	limit, err := observability.DescriptorLimit()
 	if err != nil {
 		return 0 // use the minimum
 	}

@@ -10,7 +10,7 @@ import (
 	"keelson/internal/storage/datadir"
 	"keelson/internal/storage/encryption"
 	"keelson/internal/storage/encryption/keyring"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // openKeyring unlocks the data keys. The caller must have locked the directory.
@@ -41,9 +41,9 @@ func (m *Member) runEncryption(ctx context.Context) {
 	if m.r.ring == nil {
 		return
 	}
-	m.out.Metrics.CollectEncryption(m.r.ring.Status().Source, func() obs.Encryption {
+	m.out.Metrics.CollectEncryption(m.r.ring.Status().Source, func() observability.Encryption {
 		s := m.r.ring.Status()
-		return obs.Encryption{
+		return observability.Encryption{
 			Enabled:        s.Encrypting,
 			PlaintextBytes: m.Conversion.PlaintextBytes(),
 			DataKeyAge:     s.Age,

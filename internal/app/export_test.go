@@ -28,7 +28,7 @@ import (
 	"keelson/internal/base/vfs"
 	"keelson/internal/base/wire"
 	"keelson/internal/config"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // startOnDisk starts a member in a real directory, because bbolt cannot use a simulated disk.
@@ -38,7 +38,7 @@ func startOnDisk(t *testing.T) (m *Member, dir string) {
 	cfg.DataDir = filepath.ToSlash(t.TempDir())
 	m, err := StartMember(t.Context(), &cfg, Outside{
 		FS: vfs.OS{}, Clock: clock.Real{}, Logger: zap.NewNop(), Rand: rand.New(rand.NewPCG(1, 2)), Sizes: smallSizes,
-		Metrics: obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{}),
+		Metrics: observability.NewMetrics(prometheus.NewRegistry(), observability.MetricsOptions{}),
 	})
 	must(t, err)
 	must(t, awaitReady(m))

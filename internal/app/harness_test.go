@@ -25,7 +25,7 @@ import (
 	"keelson/internal/state"
 	"keelson/internal/state/alarm"
 	"keelson/internal/state/mvcc"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 const dataDir = "d.etcd"
@@ -57,7 +57,7 @@ func openLogged(fs vfs.FS, sizes Sizes, logger *zap.Logger, adjust func(*config.
 	}
 	return StartMember(context.Background(), &cfg, Outside{
 		FS: fs, Clock: clock.Real{}, Logger: logger, Sizes: sizes,
-		Metrics: obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{Clock: clock.Real{}}),
+		Metrics: observability.NewMetrics(prometheus.NewRegistry(), observability.MetricsOptions{Clock: clock.Real{}}),
 		Rand:    rand.New(rand.NewPCG(1, 2)),
 		LockDB:  noEtcd,
 		Getenv:  keyIn,

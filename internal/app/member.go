@@ -31,14 +31,14 @@ import (
 	"keelson/internal/ops/scrub"
 	"keelson/internal/server"
 	"keelson/internal/server/admission"
-	"keelson/internal/server/retention"
+	"keelson/internal/server/autocompact"
 	"keelson/internal/state/auth"
 	"keelson/internal/state/mvcc"
 	"keelson/internal/state/transfer"
 	"keelson/internal/state/watch"
 	"keelson/internal/storage/encryption/keyring"
-	"keelson/internal/telemetry/obs"
-	"keelson/internal/telemetry/series"
+	"keelson/internal/telemetry/observability"
+	"keelson/internal/telemetry/timeseries"
 	"keelson/internal/telemetry/traffic"
 )
 
@@ -47,7 +47,7 @@ type Outside struct {
 	FS        vfs.FS
 	Clock     clock.Clock
 	Logger    *zap.Logger
-	Metrics   *obs.Metrics
+	Metrics   *observability.Metrics
 	Rand      *rand.Rand
 	Secret    io.Reader     // source of secure random bytes; nil means the system's source
 	Lookup    config.Lookup // resolves host names
@@ -107,8 +107,8 @@ type Member struct {
 	hub     *watch.Hub
 	replica *replica.Replica
 	peers   peers
-	series  *series.Recorder // nil with --usage-metrics=false
-	records *scrub.Records   // nil without --self-repair
+	series  *timeseries.Recorder // nil with --usage-metrics=false
+	records *scrub.Records       // nil without --self-repair
 	traffic *traffic.Meter
 
 	calls    *peerapi.Calls    // this member's requests to Keelson's own peer endpoints
@@ -266,7 +266,7 @@ func (m *Member) build() (err error) {
 		CorruptCheck:     m.cfg.Checks.Corrupt,
 		CompactHashCheck: compactHashCheck(m.cfg),
 		DigestInterval:   m.cfg.Scrub.Digests,
-		Retention:        retention.Policy{Period: m.cfg.Compaction.Period, Revisions: m.cfg.Compaction.Revisions},
+		Retention:        autocompact.Policy{Period: m.cfg.Compaction.Period, Revisions: m.cfg.Compaction.Revisions},
 		MemberID:         m.r.memberID,
 		ClusterID:        m.r.clusterID,
 		Name:             m.cfg.Name,

@@ -3,11 +3,11 @@ package app
 import (
 	"keelson/internal/base"
 	"keelson/internal/frontend/rpc"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // grpcObserver passes the observations of package rpc to the metrics.
-type grpcObserver struct{ *obs.GRPC }
+type grpcObserver struct{ *observability.GRPC }
 
 func (o grpcObserver) Method(service, name string, kind rpc.MethodKind) rpc.MethodObserver {
 	return o.GRPC.Method(service, name, string(kind))
@@ -21,9 +21,9 @@ func (o grpcObserver) ClientRequest(kind rpc.MethodKind, version string) {
 func (n *Node) refreshGauges() {
 	m, s := n.out.Metrics, n.member.Server
 	st, sizes := n.member.replica.State(), s.Log().Stats()
-	obs.SetFlag(m.Server.HasLeader, st.Leader != 0)
-	obs.SetFlag(m.Server.IsLeader, st.IsLeader)
-	obs.SetFlag(m.Server.IsLearner, s.IsLearner())
+	observability.SetFlag(m.Server.HasLeader, st.Leader != 0)
+	observability.SetFlag(m.Server.IsLeader, st.IsLeader)
+	observability.SetFlag(m.Server.IsLearner, s.IsLearner())
 	m.Server.ProposalsCommitted.Set(float64(n.member.replica.Committed()))
 	m.Server.ProposalsApplied.Set(float64(s.Applied()))
 	quota, limited := n.cfg.Storage.Quota()
@@ -61,7 +61,7 @@ func (n *Node) vars() map[string]any {
 			"commit": n.member.replica.Committed(), "applied": n.member.Server.Applied(),
 		},
 	}
-	if limit, err := obs.DescriptorLimit(); err == nil {
+	if limit, err := observability.DescriptorLimit(); err == nil {
 		vars["file_descriptor_limit"] = limit
 	}
 	return vars

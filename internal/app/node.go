@@ -21,7 +21,7 @@ import (
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/frontend/httpserver"
 	"keelson/internal/frontend/jsongateway"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // Node is a member with its listeners.
@@ -35,8 +35,8 @@ type Node struct {
 	otherHTTP2 atomic.Pointer[http.Handler]
 	health     *grpcHealth
 	console    *webConsole
-	gateway    *jsongateway.Gateway // nil if disabled
-	tracing    *obs.Tracing         // nil if disabled
+	gateway    *jsongateway.Gateway   // nil if disabled
+	tracing    *observability.Tracing // nil if disabled
 
 	peers, clients, metrics []bound
 	consoles                []bound
@@ -106,7 +106,7 @@ func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, e
 	n.serveEarly()
 	n.logServing()
 	watch, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	n.ended.Go(func() { obs.WatchDescriptors(watch, out.FS, out.Clock, out.Metrics, out.Logger) })
+	n.ended.Go(func() { observability.WatchDescriptors(watch, out.FS, out.Clock, out.Metrics, out.Logger) })
 	n.ended.Go(func() { n.watchCertificates(watch) })
 	n.running.Go(func() {
 		defer cancel()
@@ -239,7 +239,7 @@ const peerHandshakeTimeout = 10 * time.Second
 
 // serveClients serves clients when the member is ready.
 func (n *Node) serveClients() error {
-	limit, err := obs.DescriptorLimit()
+	limit, err := observability.DescriptorLimit()
 	if err != nil {
 		return err
 	}

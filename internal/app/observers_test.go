@@ -16,7 +16,7 @@ import (
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/config"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // brokenClock panics when certain functions ask it for the time.
@@ -40,7 +40,7 @@ func TestBackgroundObserversSurvivePanics(t *testing.T) {
 		cfg := config.Default()
 		cfg.DataDir = dataDir
 		core, logs := observer.New(zap.ErrorLevel)
-		metrics := obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{Logger: zap.New(core)})
+		metrics := observability.NewMetrics(prometheus.NewRegistry(), observability.MetricsOptions{Logger: zap.New(core)})
 		broken := brokenClock{callers: []string{
 			"(*Server).countKeys", "(*Member).sample", "(*Meter).rotate", "(*Monitor).poll", "(*Server).noteRevisions",
 		}}

@@ -35,7 +35,7 @@ import (
 	"keelson/internal/storage/encryption/keyring"
 	"keelson/internal/storage/etcddb"
 	"keelson/internal/storage/wal"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // System holds the process's dependencies on the operating system.
@@ -111,11 +111,11 @@ func Main(ctx context.Context, sys System, start StartFunc) Exit {
 		return Exit{Code: out.Code}
 	}
 	sys.Args = config.HideSecrets(sys.Args)
-	logs, err := obs.NewLog(logOptions(cfg.Log, sys))
+	logs, err := observability.NewLog(logOptions(cfg.Log, sys))
 	if err != nil {
 		out.Err = err
-		if logs, err = obs.NewLog(
-			obs.LogOptions{Level: "info", Outputs: []string{"stderr"}, Clock: sys.Clock, Stderr: sys.Stderr},
+		if logs, err = observability.NewLog(
+			observability.LogOptions{Level: "info", Outputs: []string{"stderr"}, Clock: sys.Clock, Stderr: sys.Stderr},
 		); err != nil {
 			return Exit{Code: 1} // these options are always accepted
 		}
@@ -135,7 +135,7 @@ func run(
 	sys System,
 	cfg config.Config,
 	out config.Outcome,
-	logs *obs.Log,
+	logs *observability.Log,
 	start StartFunc,
 ) (Exit, error) {
 	lg := logs.WithOptions(zap.WithFatalHook(noExit{}))
@@ -285,7 +285,7 @@ var errRemoved = &errs.Advice{
 }
 
 // outside returns the environment of a real process.
-func outside(sys System, lg *zap.Logger, metrics *obs.Metrics) Outside {
+func outside(sys System, lg *zap.Logger, metrics *observability.Metrics) Outside {
 	return Outside{
 		FS:           sys.FS,
 		Clock:        sys.Clock,
@@ -313,7 +313,7 @@ func Embed(ctx context.Context, cfg config.Config, notes []config.Note, lg *zap.
 	closeLog := func() {}
 	var dropped func() uint64
 	if lg == nil {
-		logs, err := obs.NewLog(logOptions(cfg.Log, sys))
+		logs, err := observability.NewLog(logOptions(cfg.Log, sys))
 		if err != nil {
 			return nil, err
 		}
@@ -366,8 +366,8 @@ type noExit struct{}
 
 func (noExit) OnWrite(*zapcore.CheckedEntry, []zapcore.Field) {}
 
-func logOptions(l config.Log, sys System) obs.LogOptions {
-	return obs.LogOptions{
+func logOptions(l config.Log, sys System) observability.LogOptions {
+	return observability.LogOptions{
 		Level: l.Level, Format: l.Format, Outputs: l.Outputs,
 		Rotate: l.Rotate, MaxSizeMB: l.Rotation.MaxSizeMB, MaxAgeDays: l.Rotation.MaxAgeDays,
 		MaxBackups: l.Rotation.MaxBackups, LocalTime: l.Rotation.LocalTime, Compress: l.Rotation.Compress,
@@ -387,15 +387,17 @@ func setLibraryLogs(l config.Log, lg *zap.Logger, text io.Writer) {
 }
 
 // newMetrics creates the member's metrics and sets the ones that come from the configuration.
-func newMetrics(cfg config.Config, sys System, lg *zap.Logger) *obs.Metrics {
-	o := obs.MetricsOptions{
+func newMetrics(cfg config.Config, sys System, lg *zap.Logger) *observability.Metrics {
+	o := observability.MetricsOptions{
 		ServerVersion: config.Version, KeelsonVersion: config.KeelsonVersion, GitSHA: sys.Build.GitSHA,
 		Extensive: cfg.HTTP.ExtensiveMetrics(), Clock: sys.Clock, Logger: lg, HideKeys: !cfg.LogKeys,
 	}
 	for _, g := range config.KnownGates() {
-		o.Features = append(o.Features, obs.Feature{Name: g.Name, Stage: g.Stage, Enabled: cfg.Gates.Enabled(g.Name)})
+		o.Features = append(o.Features, observability.Feature{
+			Name: g.Name, Stage: g.Stage, Enabled: cfg.Gates.Enabled(g.Name),
+		})
 	}
-	m := obs.NewMetrics(prometheus.NewRegistry(), o)
+	m := observability.NewMetrics(prometheus.NewRegistry(), o)
 	quota, limited := cfg.Storage.Quota()
 	if !limited {
 		quota = cfg.Storage.QuotaBytes

@@ -8,7 +8,7 @@ import (
 	"keelson/internal/ops/scrub"
 	"keelson/internal/storage/encryption/keyring"
 	"keelson/internal/storage/revlog"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // scrubFile is the file in the member directory that records the scrub's progress.
@@ -77,7 +77,7 @@ func (m *Member) runScrub(ctx context.Context) {
 		Clock:          m.out.Clock,
 		Logger:         m.out.Logger,
 	})
-	m.out.Metrics.CollectScrub(scrub.Kinds, func() obs.Scrub { return obs.Scrub(m.Scrub.Counts()) })
+	m.out.Metrics.CollectScrub(scrub.Kinds, func() observability.Scrub { return observability.Scrub(m.Scrub.Counts()) })
 	m.background.Go(func() { m.Scrub.Run(ctx) })
 }
 

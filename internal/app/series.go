@@ -6,7 +6,7 @@ import (
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base/errs"
-	"keelson/internal/telemetry/series"
+	"keelson/internal/telemetry/timeseries"
 )
 
 // runSeries records the member's time series for charts until ctx is done.
@@ -16,8 +16,8 @@ func (m *Member) runSeries(ctx context.Context) {
 	}
 	first := m.out.Metrics.Sample()
 	first.Time = m.out.Clock.Now()
-	m.series = series.NewRecorder(first)
-	t := m.out.Clock.NewTicker(series.Step)
+	m.series = timeseries.NewRecorder(first)
+	t := m.out.Clock.NewTicker(timeseries.Step)
 	m.background.Go(func() {
 		defer t.Stop()
 		for {
@@ -31,7 +31,7 @@ func (m *Member) runSeries(ctx context.Context) {
 	})
 }
 
-func (m *Member) sample() *series.Sample {
+func (m *Member) sample() *timeseries.Sample {
 	s := m.out.Metrics.Sample()
 	s.Time, s.Leader = m.out.Clock.Now(), m.replica.State().Leader
 	sizes, watches := m.Server.Log().Stats(), m.hub.Stats()

@@ -7,16 +7,16 @@ import (
 
 	"keelson/internal/config"
 	"keelson/internal/frontend/rpc"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
-// openTracing returns nil if tracing is off. Methods of a nil *obs.Tracing do nothing.
-func openTracing(ctx context.Context, cfg *config.Config, lg *zap.Logger) (*obs.Tracing, error) {
+// openTracing returns nil if tracing is off. Methods of a nil *observability.Tracing do nothing.
+func openTracing(ctx context.Context, cfg *config.Config, lg *zap.Logger) (*observability.Tracing, error) {
 	c := cfg.Tracing
 	if !c.Enabled {
 		return nil, nil
 	}
-	t, err := obs.NewTracing(ctx, obs.TracingConfig{
+	t, err := observability.NewTracing(ctx, observability.TracingConfig{
 		Address: c.Address, ServiceName: c.ServiceName, InstanceID: c.InstanceID, PerMillion: c.PerMillion, Logger: lg,
 		HideKeys: !cfg.LogKeys,
 	})
@@ -29,8 +29,8 @@ func openTracing(ctx context.Context, cfg *config.Config, lg *zap.Logger) (*obs.
 	return t, nil
 }
 
-// tracer adapts obs.Tracing to the interface that package rpc expects.
-type tracer struct{ *obs.Tracing }
+// tracer adapts observability.Tracing to the interface that package rpc expects.
+type tracer struct{ *observability.Tracing }
 
 func (t tracer) Begin(ctx context.Context, method string) rpc.Trace {
 	return t.Tracing.Begin(ctx, method)

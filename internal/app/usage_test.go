@@ -16,7 +16,7 @@ import (
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/config"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // TestUsageMetrics checks that the usage metrics appear some time after startup and that requests are counted,
@@ -32,7 +32,7 @@ func usageMetrics(t *testing.T) {
 			FS:      memfs.NewMem(),
 			Clock:   clock.Real{},
 			Logger:  zap.NewNop(),
-			Metrics: obs.NewMetrics(registry, obs.MetricsOptions{}),
+			Metrics: observability.NewMetrics(registry, observability.MetricsOptions{}),
 			Rand:    rand.New(rand.NewPCG(1, 2)),
 			LockDB:  noEtcd,
 			Getenv:  keyIn,

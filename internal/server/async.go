@@ -25,7 +25,7 @@ import (
 //	                           Respond  Respond ...
 //	                           Flush of each Flusher
 //
-// Each request gets exactly one response: its outcome, an error from Abandon, a timeout (see sweep.go), or
+// Each request gets exactly one response: its outcome, an error from Abandon, a timeout (see asynctimeout.go), or
 // ErrStopped. The goroutine that removes the waiter from the table is the one that responds.
 
 // Aliases for the types of package caller that deliver responses.

@@ -11,12 +11,12 @@ import (
 	"keelson/internal/base/vfs"
 	"keelson/internal/server/admission"
 	"keelson/internal/server/authsvc"
+	"keelson/internal/server/autocompact"
 	"keelson/internal/server/catchup"
 	"keelson/internal/server/checkpointer"
 	"keelson/internal/server/compactor"
 	"keelson/internal/server/health"
 	"keelson/internal/server/leasesvc"
-	"keelson/internal/server/retention"
 	"keelson/internal/server/space"
 	"keelson/internal/state"
 	"keelson/internal/state/auth"
@@ -71,7 +71,7 @@ type Config struct {
 	CompactHashCheck time.Duration
 	DigestInterval   time.Duration // how often members compare their digests; 0 means never
 	// Retention is the history that automatic compaction keeps.
-	Retention retention.Policy
+	Retention autocompact.Policy
 
 	Clock          clock.Clock
 	Logger         *zap.Logger

@@ -1,5 +1,5 @@
 // Package server serves client requests: it checks and proposes them, waits for the result, and responds. It
-// also connects the other parts of a member, which have their own packages (see parts.go).
+// also connects the other parts of a member, which have their own packages (see components.go).
 //
 // # A write
 //

@@ -241,7 +241,7 @@ func (f *fixture) put(p *pb.PutRequest) error {
 	return err
 }
 
-// compact requests a compaction, as package retention does.
+// compact requests a compaction, as package autocompact does.
 func (f *fixture) compact(to int64) error {
 	_, err := f.ProposeAsLeader(f.t.Context(), f.leader.Term(), wire.KindCompaction, &pb.CompactionRequest{Revision: to})
 	return err

@@ -14,8 +14,8 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
+	"keelson/internal/server/autocompact"
 	"keelson/internal/server/caller"
-	"keelson/internal/server/retention"
 	"keelson/internal/state/alarm"
 )
 
@@ -276,7 +276,7 @@ func TestInitialCheck(t *testing.T) {
 
 // TestAutomaticCompaction checks that only the leader starts compactions, and that all members carry them out.
 func TestAutomaticCompaction(t *testing.T) {
-	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { cfg.Retention = retention.Policy{Revisions: 2} })
+	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { cfg.Retention = autocompact.Policy{Revisions: 2} })
 	l := c.leader()
 	for i := range 5 {
 		c.put(l, "a", fmt.Sprint(i))

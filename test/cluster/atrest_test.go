@@ -10,14 +10,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // compareMembers waits until all members have the same state, and records each member's state. If the members
-// never converge, witness.CheckEnd reports the details.
-func (c *cluster) compareMembers(rec *witness.Record, problem func(string, ...any)) {
+// never converge, consistency.CheckEnd reports the details.
+func (c *cluster) compareMembers(rec *consistency.Record, problem func(string, ...any)) {
 	err := c.eventually(func(ctx context.Context) error {
-		var ends []witness.MemberEnd
+		var ends []consistency.MemberEnd
 		for _, m := range c.present() {
 			e, err := c.stateOf(ctx, m, rec.FinalRev)
 			if err != nil {
@@ -40,8 +40,8 @@ func (c *cluster) compareMembers(rec *witness.Record, problem func(string, ...an
 }
 
 // stateOf returns the state of one member.
-func (c *cluster) stateOf(ctx context.Context, m *member, rev int64) (witness.MemberEnd, error) {
-	e := witness.MemberEnd{Name: m.name}
+func (c *cluster) stateOf(ctx context.Context, m *member, rev int64) (consistency.MemberEnd, error) {
+	e := consistency.MemberEnd{Name: m.name}
 	cli := c.client(m)
 	defer cli.Close()
 	// clientv3.Maintenance would dial the endpoint by itself.

@@ -18,7 +18,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 const (
@@ -226,7 +226,7 @@ func (c *cluster) awaitServing(m *member) error {
 	cli := c.client(m)
 	defer cli.Close()
 	return c.eventually(func(ctx context.Context) error {
-		_, err := cli.Put(ctx, witness.ServingKey, m.name)
+		_, err := cli.Put(ctx, consistency.ServingKey, m.name)
 		return err
 	})
 }

@@ -16,7 +16,7 @@
 //
 // # What is checked
 //
-// The checks are in package witness, which test/sim also uses:
+// The checks are in package consistency, which test/sim also uses:
 //
 //   - checkRegisters: the operations on each key are linearizable. porcupine checks this without
 //     looking at revisions, and a check that does not finish in time is reported.
@@ -31,7 +31,7 @@
 //   - CheckEnd: in the end, all members agree on HashKV, the member list and the raft indexes.
 //
 // An operation that got no response may still be applied later. Each value is written only once, so the
-// final history shows whether and when that happened. TestCheckersFind in package witness corrupts a
+// final history shows whether and when that happened. TestCheckersFind in package consistency corrupts a
 // valid history in many ways and checks that each corruption is detected.
 //
 // # Faults

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 const (
@@ -23,9 +23,9 @@ func (w *worker) runLeases(ctx context.Context) {
 		if w.pinned != nil && w.pinned.isRemoved() {
 			w.move()
 		}
-		grant := witness.Operation{Kind: witness.Grant, TTL: leaseSeconds}
+		grant := consistency.Operation{Kind: consistency.Grant, TTL: leaseSeconds}
 		w.do(&grant)
-		if grant.Outcome != witness.OK {
+		if grant.Outcome != consistency.OK {
 			wait(ctx, 100*time.Millisecond)
 			continue
 		}
@@ -35,14 +35,14 @@ func (w *worker) runLeases(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			alive := witness.Operation{Kind: witness.KeepAlive, Lease: grant.Lease}
+			alive := consistency.Operation{Kind: consistency.KeepAlive, Lease: grant.Lease}
 			w.do(&alive)
-			if alive.Outcome == witness.Rejected {
+			if alive.Outcome == consistency.Rejected {
 				break
 			}
 		}
 		if w.rng.IntN(3) == 0 {
-			w.do(&witness.Operation{Kind: witness.Revoke, Lease: grant.Lease})
+			w.do(&consistency.Operation{Kind: consistency.Revoke, Lease: grant.Lease})
 		}
 	}
 }
@@ -64,16 +64,16 @@ func (w *worker) holdLeases(ctx context.Context) {
 		if w.pinned.isRemoved() {
 			w.move()
 		}
-		grant := witness.Operation{Kind: witness.Grant, TTL: heldSeconds}
+		grant := consistency.Operation{Kind: consistency.Grant, TTL: heldSeconds}
 		w.do(&grant)
-		if grant.Outcome != witness.OK {
+		if grant.Outcome != consistency.OK {
 			wait(ctx, 100*time.Millisecond)
 			continue
 		}
 		// Every lease has a key of its own, because a later put would detach a shared key from it.
 		key := fmt.Sprintf("%s%d/%d", leasePrefix, w.id, n)
-		put := witness.Step{Kind: witness.Put, Key: key, Value: fmt.Sprintf("c%d-%d", w.id, n), Lease: grant.Lease}
-		w.do(&witness.Operation{Kind: witness.Put, Then: []witness.Step{put}})
+		put := consistency.Step{Kind: consistency.Put, Key: key, Value: fmt.Sprintf("c%d-%d", w.id, n), Lease: grant.Lease}
+		w.do(&consistency.Operation{Kind: consistency.Put, Then: []consistency.Step{put}})
 		granted := grant.Call
 		for range 1 + w.rng.IntN(2) {
 			wait(ctx, time.Duration(2000+w.rng.IntN(3000))*time.Millisecond)
@@ -81,12 +81,12 @@ func (w *worker) holdLeases(ctx context.Context) {
 			if ctx.Err() != nil || age > heldSeconds*time.Second-heldMargin {
 				break
 			}
-			renewal := witness.Operation{Kind: witness.KeepAlive, Lease: grant.Lease}
+			renewal := consistency.Operation{Kind: consistency.KeepAlive, Lease: grant.Lease}
 			w.do(&renewal)
-			if renewal.Outcome == witness.OK {
+			if renewal.Outcome == consistency.OK {
 				granted = renewal.Call
 				// The next election would extend the lease and hide a renewal that was too short.
-				w.do(&witness.Operation{Kind: witness.TimeToLive, Lease: grant.Lease})
+				w.do(&consistency.Operation{Kind: consistency.TimeToLive, Lease: grant.Lease})
 			}
 		}
 	}
@@ -94,12 +94,12 @@ func (w *worker) holdLeases(ctx context.Context) {
 
 // hang attaches two keys to the lease, in one txn or one at a time.
 func (w *worker) hang(n int, lease int64) {
-	var steps []witness.Step
+	var steps []consistency.Step
 	for _, x := range []string{"a", "b"} {
 		steps = append(
 			steps,
-			witness.Step{
-				Kind:  witness.Put,
+			consistency.Step{
+				Kind:  consistency.Put,
 				Key:   fmt.Sprintf("%s%d/%s", leasePrefix, w.id, x),
 				Value: fmt.Sprintf("c%d-%d%s", w.id, n, x),
 				Lease: lease,
@@ -107,10 +107,10 @@ func (w *worker) hang(n int, lease int64) {
 		)
 	}
 	if w.rng.IntN(2) == 0 {
-		w.do(&witness.Operation{Kind: witness.Txn, Then: steps})
+		w.do(&consistency.Operation{Kind: consistency.Txn, Then: steps})
 		return
 	}
 	for _, s := range steps {
-		w.do(&witness.Operation{Kind: witness.Put, Then: []witness.Step{s}})
+		w.do(&consistency.Operation{Kind: consistency.Put, Then: []consistency.Step{s}})
 	}
 }

@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // replaceAndBack returns a nemesis that replaces all members with members that run the first binary, and then
@@ -67,7 +67,7 @@ func (c *cluster) compareHashes() error {
 	cli := c.client(ms...)
 	defer cli.Close()
 	return c.eventually(func(ctx context.Context) error {
-		now, err := cli.Get(ctx, witness.ServingKey)
+		now, err := cli.Get(ctx, consistency.ServingKey)
 		if err != nil {
 			return err
 		}
@@ -75,7 +75,8 @@ func (c *cluster) compareHashes() error {
 		for _, m := range ms {
 			one := c.client(m)
 			defer one.Close()
-			if _, err := one.Get(ctx, witness.ServingKey); err != nil { // after this read the member has applied the revision
+			// After this read the member has applied the revision.
+			if _, err := one.Get(ctx, consistency.ServingKey); err != nil {
 				return err
 			}
 			h, err := pb.NewMaintenanceClient(

@@ -6,14 +6,14 @@ import (
 	"path/filepath"
 	"testing"
 
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // recordFile is the name of a record in its directory.
 const recordFile = "record.json"
 
 // saveRecord writes a record into dir.
-func saveRecord(r *witness.Record, dir string) error {
+func saveRecord(r *consistency.Record, dir string) error {
 	b, err := json.MarshalIndent(r, "", " ")
 	if err != nil {
 		return err
@@ -21,12 +21,12 @@ func saveRecord(r *witness.Record, dir string) error {
 	return os.WriteFile(filepath.Join(dir, recordFile), b, 0o644)
 }
 
-func loadRecord(dir string) (*witness.Record, error) {
+func loadRecord(dir string) (*consistency.Record, error) {
 	b, err := os.ReadFile(filepath.Join(dir, recordFile))
 	if err != nil {
 		return nil, err
 	}
-	r := new(witness.Record)
+	r := new(consistency.Record)
 	return r, json.Unmarshal(b, r)
 }
 
@@ -40,7 +40,7 @@ func TestSaved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := witness.Check(r, dir)
+	v := consistency.Check(r, dir)
 	t.Log(v.Summary(r))
 	if len(v.Problems) > 0 {
 		t.Errorf("the recorded history has problems: %s", v)

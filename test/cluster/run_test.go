@@ -17,7 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // history describes a test that injects one kind of fault into a new cluster under load.
@@ -69,7 +69,7 @@ func (h history) play(t *testing.T, seed uint64, length time.Duration) {
 		faultCtx, over := context.WithTimeout(context.Background(), max(length, h.atLeast))
 		h.nemesis(faultCtx, c)
 		over()
-		enough := r.worked.Load() >= witness.Enough && (h.proof == "" || c.logged(h.proof))
+		enough := r.worked.Load() >= consistency.Enough && (h.proof == "" || c.logged(h.proof))
 		if enough || !time.Now().Before(end) || t.Failed() {
 			break
 		}
@@ -150,8 +150,8 @@ func (r *run) begin(l load) {
 
 // finish ends all faults, lets the clients run a little longer, stops the clients, and records the state of
 // the members.
-func (r *run) finish(name string) *witness.Record {
-	c, rec := r.c, &witness.Record{Name: name, Seed: r.seed, Network: r.c.net.kind()}
+func (r *run) finish(name string) *consistency.Record {
+	c, rec := r.c, &consistency.Record{Name: name, Seed: r.seed, Network: r.c.net.kind()}
 	problem := func(format string, args ...any) {
 		rec.End.Problems = append(rec.End.Problems, fmt.Sprintf(format, args...))
 	}
@@ -201,7 +201,7 @@ func (r *run) settle(problem func(string, ...any)) (last int64) {
 	for _, m := range c.present() {
 		cli := c.client(m)
 		if err := c.eventually(func(ctx context.Context) error {
-			res, err := cli.Get(ctx, witness.ServingKey)
+			res, err := cli.Get(ctx, consistency.ServingKey)
 			if err == nil {
 				last = max(last, res.Header.Revision)
 			}
@@ -228,7 +228,7 @@ func (r *run) settle(problem func(string, ...any)) (last int64) {
 }
 
 // readBack reads the whole history from every member, and also reads parts of it starting at random revisions.
-func (r *run) readBack(rec *witness.Record, problem func(string, ...any)) {
+func (r *run) readBack(rec *consistency.Record, problem func(string, ...any)) {
 	rng := r.rng(2000)
 	for i, m := range r.c.present() {
 		for n := range 4 {
@@ -285,13 +285,13 @@ func (c *cluster) awaitNoLeases(m *member) error {
 }
 
 // judge checks the record. If it finds errors, it saves the record along with the members' logs.
-func (r *run) judge(t *testing.T, rec *witness.Record) {
+func (r *run) judge(t *testing.T, rec *consistency.Record) {
 	t.Helper()
 	dir := filepath.Join(keepDir(), strings.ReplaceAll(t.Name(), "/", "-")) // two tests have histories of the same name
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	v := witness.Check(rec, dir)
+	v := consistency.Check(rec, dir)
 	t.Log(v.Summary(rec))
 	if testing.Verbose() {
 		t.Log("journal:\n" + strings.Join(rec.Journal, "\n"))

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // conn returns a gRPC connection to one member. The caller closes it.
@@ -42,7 +42,7 @@ type watcher struct {
 	next     int64        // all earlier revisions have arrived
 	reached  atomic.Int64 // next-1, for other goroutines
 	mu       sync.Mutex
-	sessions []witness.WatchSession
+	sessions []consistency.WatchSession
 }
 
 // run watches until the context ends or the member is removed.
@@ -53,8 +53,8 @@ func (w *watcher) run(ctx context.Context) {
 	for ctx.Err() == nil && !w.m.isRemoved() {
 		// etcd 3.7.5 has been seen to omit an event's previous value in a cluster without any Keelson
 		// member, so only Keelson is asked for previous values.
-		s := witness.WatchSession{Member: w.m.number, Start: w.next, Prev: w.prev && !w.m.runsEtcd()}
-		err := watch(ctx, conn, &s, func(a witness.WatchResponse) bool {
+		s := consistency.WatchSession{Member: w.m.number, Start: w.next, Prev: w.prev && !w.m.runsEtcd()}
+		err := watch(ctx, conn, &s, func(a consistency.WatchResponse) bool {
 			if n := len(a.Events); n > 0 {
 				w.next = a.Events[n-1].Pair.Mod + 1
 			} else if a.Progress {
@@ -82,8 +82,8 @@ const progressEvery = 300 * time.Millisecond
 func watch(
 	ctx context.Context,
 	conn *grpc.ClientConn,
-	s *witness.WatchSession,
-	more func(witness.WatchResponse) bool,
+	s *consistency.WatchSession,
+	more func(consistency.WatchResponse) bool,
 	now func() int64,
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -143,22 +143,24 @@ func askProgress(ctx context.Context, stream pb.Watch_WatchClient) {
 	}
 }
 
-func responseOf(r *pb.WatchResponse, at int64) witness.WatchResponse {
-	a := witness.WatchResponse{At: at, Revision: r.Header.GetRevision(), Progress: len(r.Events) == 0}
+func responseOf(r *pb.WatchResponse, at int64) consistency.WatchResponse {
+	a := consistency.WatchResponse{At: at, Revision: r.Header.GetRevision(), Progress: len(r.Events) == 0}
 	for _, e := range r.Events {
 		kv := pairOf(e.Kv)
-		x := witness.Event{Key: string(e.Kv.Key), Delete: e.Type == mvccpb.Event_DELETE, Pair: *kv, Prev: pairOf(e.PrevKv)}
+		x := consistency.Event{
+			Key: string(e.Kv.Key), Delete: e.Type == mvccpb.Event_DELETE, Pair: *kv, Prev: pairOf(e.PrevKv),
+		}
 		a.Events = append(a.Events, x)
 	}
 	return a
 }
 
 // readHistory watches member m from one revision to another.
-func (c *cluster) readHistory(ctx context.Context, m *member, from, to int64) (witness.WatchSession, error) {
+func (c *cluster) readHistory(ctx context.Context, m *member, from, to int64) (consistency.WatchSession, error) {
 	conn := c.conn(m)
 	defer conn.Close()
-	s := witness.WatchSession{Member: m.number, Start: from, Prev: true}
-	err := watch(ctx, conn, &s, func(a witness.WatchResponse) bool {
+	s := consistency.WatchSession{Member: m.number, Start: from, Prev: true}
+	err := watch(ctx, conn, &s, func(a consistency.WatchResponse) bool {
 		if n := len(a.Events); n > 0 {
 			return a.Events[n-1].Pair.Mod < to
 		}

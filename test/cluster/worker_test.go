@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 const (
@@ -42,7 +42,7 @@ type worker struct {
 	valueSize int           // size of the values that runBulk writes
 	seen      map[string]int64
 	worked    *atomic.Int64 // run.worked
-	ops       []witness.Operation
+	ops       []consistency.Operation
 }
 
 // run makes calls until the context is done. It lets the call in progress finish.
@@ -55,7 +55,7 @@ func (w *worker) run(ctx context.Context) {
 		op := w.choose(n)
 		w.do(&op)
 		pause := time.Duration(w.rng.Int64N(int64(2 * w.think)))
-		if op.Outcome != witness.OK {
+		if op.Outcome != consistency.OK {
 			pause += 30 * time.Millisecond // calls to a stopped member fail immediately
 		}
 		wait(ctx, pause)
@@ -71,13 +71,13 @@ func (w *worker) move() {
 }
 
 // choose returns a random operation. Every value is written only once in a history.
-func (w *worker) choose(n int) witness.Operation {
-	key := func() string { return fmt.Sprint(witness.KeyPrefix, w.rng.IntN(registers)) }
+func (w *worker) choose(n int) consistency.Operation {
+	key := func() string { return fmt.Sprint(consistency.KeyPrefix, w.rng.IntN(registers)) }
 	value := fmt.Sprintf("c%d-%d", w.id, n)
-	put := func(k string) witness.Step { return witness.Step{Kind: witness.Put, Key: k, Value: value} }
-	get := func(k string) witness.Step { return witness.Step{Kind: witness.Get, Key: k} }
-	one := func(kind string, s witness.Step) witness.Operation {
-		return witness.Operation{Kind: kind, Then: []witness.Step{s}}
+	put := func(k string) consistency.Step { return consistency.Step{Kind: consistency.Put, Key: k, Value: value} }
+	get := func(k string) consistency.Step { return consistency.Step{Kind: consistency.Get, Key: k} }
+	one := func(kind string, s consistency.Step) consistency.Operation {
+		return consistency.Operation{Kind: kind, Then: []consistency.Step{s}}
 	}
 	a := key()
 	b := key()
@@ -86,34 +86,34 @@ func (w *worker) choose(n int) witness.Operation {
 	}
 	switch p := w.rng.IntN(100); {
 	case p < 28:
-		return one(witness.Get, get(a))
+		return one(consistency.Get, get(a))
 	case p < 40:
-		op := one(witness.Get, get(a))
+		op := one(consistency.Get, get(a))
 		op.Serializable = true
 		return op
 	case p < 62:
-		return one(witness.Put, put(a))
+		return one(consistency.Put, put(a))
 	case p < 66:
-		return one(witness.Delete, witness.Step{Kind: witness.Delete, Key: a})
+		return one(consistency.Delete, consistency.Step{Kind: consistency.Delete, Key: a})
 	case p < 82: // compare and swap
-		return witness.Operation{
-			Kind: witness.Txn,
-			If:   []witness.Compare{{Key: a, Mod: w.seen[a]}},
-			Then: []witness.Step{put(a)},
-			Else: []witness.Step{get(a)},
+		return consistency.Operation{
+			Kind: consistency.Txn,
+			If:   []consistency.Compare{{Key: a, Mod: w.seen[a]}},
+			Then: []consistency.Step{put(a)},
+			Else: []consistency.Step{get(a)},
 		}
 	case p < 90: // several keys at once
-		return witness.Operation{Kind: witness.Txn, Then: []witness.Step{get(a), put(a), put(b)}}
+		return consistency.Operation{Kind: consistency.Txn, Then: []consistency.Step{get(a), put(a), put(b)}}
 	case p < 95: // delete one key and put another
-		return witness.Operation{Kind: witness.Txn, If: []witness.Compare{{Key: a, Mod: w.seen[a]}},
-			Then: []witness.Step{{Kind: witness.Delete, Key: a}, put(b)}, Else: []witness.Step{get(a), get(b)}}
+		return consistency.Operation{Kind: consistency.Txn, If: []consistency.Compare{{Key: a, Mod: w.seen[a]}},
+			Then: []consistency.Step{{Kind: consistency.Delete, Key: a}, put(b)}, Else: []consistency.Step{get(a), get(b)}}
 	default: // read two keys at the same revision
-		return witness.Operation{Kind: witness.Txn, Then: []witness.Step{get(a), get(b)}}
+		return consistency.Operation{Kind: consistency.Txn, Then: []consistency.Step{get(a), get(b)}}
 	}
 }
 
 // do makes the call and records it.
-func (w *worker) do(op *witness.Operation) {
+func (w *worker) do(op *consistency.Operation) {
 	op.Client, op.Member = w.id, -1
 	life := int64(0)
 	if w.pinned != nil {
@@ -125,33 +125,33 @@ func (w *worker) do(op *witness.Operation) {
 	op.Call = w.c.now()
 	err := w.send(ctx, op)
 	op.Return = w.c.now()
-	op.Outcome = witness.OK
+	op.Outcome = consistency.OK
 	if err != nil {
 		op.Outcome, op.Code, op.Error = outcomeOf(err), codeOf(err), err.Error()
 	}
-	if op.Outcome == witness.OK {
+	if op.Outcome == consistency.OK {
 		w.worked.Add(1)
 	}
 	if w.pinned != nil && w.pinned.life.Load() == life {
 		op.Life = life
 	}
 	for i, s := range op.Taken() {
-		if op.Outcome != witness.OK {
+		if op.Outcome != consistency.OK {
 			break
 		}
 		switch {
-		case s.Kind == witness.Put:
+		case s.Kind == consistency.Put:
 			w.seen[s.Key] = op.Revision
-		case s.Kind == witness.Get && op.Results[i].KV != nil:
+		case s.Kind == consistency.Get && op.Results[i].KV != nil:
 			w.seen[s.Key] = op.Results[i].KV.Mod
-		case s.Kind == witness.Get:
+		case s.Kind == consistency.Get:
 			w.seen[s.Key] = 0
 		}
 	}
 	// The record stores digests in place of large values.
-	for _, steps := range [][]witness.Step{op.Then, op.Else} {
+	for _, steps := range [][]consistency.Step{op.Then, op.Else} {
 		for i := range steps {
-			steps[i].Value = witness.Digest([]byte(steps[i].Value))
+			steps[i].Value = consistency.Digest([]byte(steps[i].Value))
 		}
 	}
 	w.ops = append(w.ops, *op)
@@ -161,9 +161,9 @@ func (w *worker) do(op *witness.Operation) {
 // nothing changed; after any other error the outcome is unknown.
 func outcomeOf(err error) string {
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		return witness.Rejected
+		return consistency.Rejected
 	}
-	return witness.Unknown
+	return consistency.Unknown
 }
 
 // codeOf returns the error's gRPC code.
@@ -180,30 +180,30 @@ func codeOf(err error) string {
 }
 
 // send makes the call and adds the response to op.
-func (w *worker) send(ctx context.Context, op *witness.Operation) error {
+func (w *worker) send(ctx context.Context, op *consistency.Operation) error {
 	switch op.Kind {
-	case witness.Grant:
+	case consistency.Grant:
 		r, err := w.cli.Grant(ctx, op.TTL)
 		if err == nil {
 			op.Lease, op.TTL = int64(r.ID), r.TTL
 		}
 		return err
-	case witness.KeepAlive:
+	case consistency.KeepAlive:
 		r, err := w.cli.KeepAliveOnce(ctx, clientv3.LeaseID(op.Lease))
 		if err == nil {
 			op.TTL = r.TTL
 		}
 		return err
-	case witness.TimeToLive:
+	case consistency.TimeToLive:
 		r, err := w.cli.TimeToLive(ctx, clientv3.LeaseID(op.Lease))
 		if err == nil {
 			op.TTL = r.TTL
 		}
 		return err
-	case witness.Revoke:
+	case consistency.Revoke:
 		_, err := w.cli.Revoke(ctx, clientv3.LeaseID(op.Lease))
 		return err
-	case witness.Txn:
+	case consistency.Txn:
 		return w.sendTxn(ctx, op)
 	}
 	request := requestOf(op.Then[0])
@@ -215,20 +215,20 @@ func (w *worker) send(ctx context.Context, op *witness.Operation) error {
 		return err
 	}
 	switch op.Kind {
-	case witness.Get:
+	case consistency.Get:
 		op.Revision = r.Get().Header.Revision
-		op.Results = []witness.Result{{KV: first(r.Get().Kvs)}}
-	case witness.Put:
+		op.Results = []consistency.Result{{KV: first(r.Get().Kvs)}}
+	case consistency.Put:
 		op.Revision = r.Put().Header.Revision
-		op.Results = []witness.Result{{KV: pairOf(r.Put().PrevKv)}}
-	case witness.Delete:
+		op.Results = []consistency.Result{{KV: pairOf(r.Put().PrevKv)}}
+	case consistency.Delete:
 		op.Revision = r.Del().Header.Revision
-		op.Results = []witness.Result{{KV: first(r.Del().PrevKvs), Deleted: r.Del().Deleted}}
+		op.Results = []consistency.Result{{KV: first(r.Del().PrevKvs), Deleted: r.Del().Deleted}}
 	}
 	return nil
 }
 
-func (w *worker) sendTxn(ctx context.Context, op *witness.Operation) error {
+func (w *worker) sendTxn(ctx context.Context, op *consistency.Operation) error {
 	var compares []clientv3.Cmp
 	for _, c := range op.If {
 		compares = append(compares, clientv3.Compare(clientv3.ModRevision(c.Key), "=", c.Mod))
@@ -241,18 +241,18 @@ func (w *worker) sendTxn(ctx context.Context, op *witness.Operation) error {
 	for _, x := range r.Responses {
 		switch {
 		case x.GetResponseRange() != nil:
-			op.Results = append(op.Results, witness.Result{KV: first(x.GetResponseRange().Kvs)})
+			op.Results = append(op.Results, consistency.Result{KV: first(x.GetResponseRange().Kvs)})
 		case x.GetResponsePut() != nil:
-			op.Results = append(op.Results, witness.Result{KV: pairOf(x.GetResponsePut().PrevKv)})
+			op.Results = append(op.Results, consistency.Result{KV: pairOf(x.GetResponsePut().PrevKv)})
 		case x.GetResponseDeleteRange() != nil:
 			d := x.GetResponseDeleteRange()
-			op.Results = append(op.Results, witness.Result{KV: first(d.PrevKvs), Deleted: d.Deleted})
+			op.Results = append(op.Results, consistency.Result{KV: first(d.PrevKvs), Deleted: d.Deleted})
 		}
 	}
 	return nil
 }
 
-func requests(steps []witness.Step) []clientv3.Op {
+func requests(steps []consistency.Step) []clientv3.Op {
 	var ops []clientv3.Op
 	for _, s := range steps {
 		ops = append(ops, requestOf(s))
@@ -261,30 +261,30 @@ func requests(steps []witness.Step) []clientv3.Op {
 }
 
 // requestOf returns the request of a step. Writes also return the previous value.
-func requestOf(s witness.Step) clientv3.Op {
+func requestOf(s consistency.Step) clientv3.Op {
 	switch s.Kind {
-	case witness.Put:
+	case consistency.Put:
 		return clientv3.OpPut(s.Key, s.Value, clientv3.WithPrevKV(), clientv3.WithLease(clientv3.LeaseID(s.Lease)))
-	case witness.Delete:
+	case consistency.Delete:
 		return clientv3.OpDelete(s.Key, clientv3.WithPrevKV())
 	default:
 		return clientv3.OpGet(s.Key)
 	}
 }
 
-func first(kvs []*mvccpb.KeyValue) *witness.Pair {
+func first(kvs []*mvccpb.KeyValue) *consistency.Pair {
 	if len(kvs) == 0 {
 		return nil
 	}
 	return pairOf(kvs[0])
 }
 
-func pairOf(kv *mvccpb.KeyValue) *witness.Pair {
+func pairOf(kv *mvccpb.KeyValue) *consistency.Pair {
 	if kv == nil {
 		return nil
 	}
-	return &witness.Pair{
-		Value:   witness.Digest(kv.Value),
+	return &consistency.Pair{
+		Value:   consistency.Digest(kv.Value),
 		Create:  kv.CreateRevision,
 		Mod:     kv.ModRevision,
 		Version: kv.Version,
@@ -302,11 +302,11 @@ func (w *worker) runBulk(ctx context.Context) {
 	defer func() { w.cli.Close() }()
 	for n := 0; ctx.Err() == nil; n++ {
 		value := fmt.Sprintf("c%d-%d", w.id, n) + strings.Repeat(".", w.valueSize)
-		put := []witness.Step{{Kind: witness.Put, Key: fmt.Sprint("b/", n%bulkKeys), Value: value}}
+		put := []consistency.Step{{Kind: consistency.Put, Key: fmt.Sprint("b/", n%bulkKeys), Value: value}}
 		if n%8 == 0 {
-			w.do(&witness.Operation{Kind: witness.Put, Then: put})
+			w.do(&consistency.Operation{Kind: consistency.Put, Then: put})
 		} else {
-			w.do(&witness.Operation{Kind: witness.Txn, If: []witness.Compare{{Key: "b/none", Mod: 1}}, Then: put})
+			w.do(&consistency.Operation{Kind: consistency.Txn, If: []consistency.Compare{{Key: "b/none", Mod: 1}}, Then: put})
 		}
 		wait(ctx, w.think)
 	}

@@ -121,7 +121,7 @@ func TestMetricsOfCluster(t *testing.T) {
 	members := startThree(t, "--metrics=extensive", "--snapshot-count=20", "--snapshot-catchup-entries=5")
 	for _, m := range members {
 		idle := m.metrics()
-		for _, f := range facts(t, "../../internal/telemetry/obs/testdata/metrics.txt") {
+		for _, f := range facts(t, "../../internal/telemetry/observability/testdata/metrics.txt") {
 			name := f[1]
 			if f[0] == "H" || f[0] == "S" {
 				name += "_count"
@@ -138,7 +138,7 @@ func TestMetricsOfCluster(t *testing.T) {
 	}
 	counted = append(counted, after...)
 	why := unmoved()
-	for _, f := range facts(t, "../../internal/telemetry/obs/testdata/metrics.txt") {
+	for _, f := range facts(t, "../../internal/telemetry/observability/testdata/metrics.txt") {
 		name := f[1]
 		if f[0] == "H" || f[0] == "S" {
 			name += "_count"

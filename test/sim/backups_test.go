@@ -22,7 +22,7 @@ import (
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/ops/backup"
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // bucket is the backup store, which is outside all members.
@@ -382,7 +382,7 @@ func TestBackupsOfHistories(t *testing.T) {
 }
 
 // compare restores random revisions and compares them with the history.
-func (b *bucket) compare(c *cluster, rec *witness.Record) {
+func (b *bucket) compare(c *cluster, rec *consistency.Record) {
 	if b == nil {
 		return
 	}

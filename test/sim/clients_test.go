@@ -17,7 +17,7 @@ import (
 
 	"keelson/internal/base/errs"
 	"keelson/internal/base/vfs/memfs"
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // load is the set of clients that use a cluster.
@@ -61,7 +61,7 @@ func (l *load) newClient() *client {
 }
 
 // end stops the clients and returns their operations.
-func (l *load) end() (all []witness.Operation) {
+func (l *load) end() (all []consistency.Operation) {
 	l.stop()
 	l.running.Wait()
 	for _, k := range l.all {
@@ -78,7 +78,7 @@ type client struct {
 	rng  *rand.Rand
 	n    int              // number of calls made
 	seen map[string]int64 // modification revisions, for compares
-	ops  []witness.Operation
+	ops  []consistency.Operation
 }
 
 const (
@@ -92,7 +92,7 @@ func (k *client) call() {
 	for k.load.ctx.Err() == nil {
 		op := k.choose()
 		k.do(&op)
-		k.think(op.Outcome != witness.OK)
+		k.think(op.Outcome != consistency.OK)
 	}
 }
 
@@ -108,41 +108,42 @@ func (k *client) think(rejected bool) {
 }
 
 // choose returns the next request. Each value is written only once in a history.
-func (k *client) choose() (op witness.Operation) {
+func (k *client) choose() (op consistency.Operation) {
 	k.n++
 	a := k.rng.IntN(registers)
-	key, other := fmt.Sprint(witness.KeyPrefix, a), fmt.Sprint(witness.KeyPrefix, (a+1+k.rng.IntN(registers-1))%registers)
-	put := witness.Step{Kind: witness.Put, Key: key, Value: fmt.Sprintf("c%d-%d", k.id, k.n)}
-	get := witness.Step{Kind: witness.Get, Key: key}
+	key := fmt.Sprint(consistency.KeyPrefix, a)
+	other := fmt.Sprint(consistency.KeyPrefix, (a+1+k.rng.IntN(registers-1))%registers)
+	put := consistency.Step{Kind: consistency.Put, Key: key, Value: fmt.Sprintf("c%d-%d", k.id, k.n)}
+	get := consistency.Step{Kind: consistency.Get, Key: key}
 	switch p := k.rng.IntN(20); {
 	case p < 6:
-		op.Kind, op.Then = witness.Get, []witness.Step{get}
+		op.Kind, op.Then = consistency.Get, []consistency.Step{get}
 	case p < 8:
-		op.Kind, op.Then, op.Serializable = witness.Get, []witness.Step{get}, true
+		op.Kind, op.Then, op.Serializable = consistency.Get, []consistency.Step{get}, true
 	case p < 13:
-		op.Kind, op.Then = witness.Put, []witness.Step{put}
+		op.Kind, op.Then = consistency.Put, []consistency.Step{put}
 	case p < 14:
-		op.Kind, op.Then = witness.Delete, []witness.Step{{Kind: witness.Delete, Key: key}}
+		op.Kind, op.Then = consistency.Delete, []consistency.Step{{Kind: consistency.Delete, Key: key}}
 	case p < 15 && k.rng.IntN(2) == 0:
 		also := get
 		also.Key = other
-		op.Kind, op.Then = witness.Txn, []witness.Step{get, also}
+		op.Kind, op.Then = consistency.Txn, []consistency.Step{get, also}
 	case p < 18:
-		op.Kind, op.If = witness.Txn, []witness.Compare{{Key: key, Mod: k.seen[key]}}
-		op.Then, op.Else = []witness.Step{put}, []witness.Step{get}
+		op.Kind, op.If = consistency.Txn, []consistency.Compare{{Key: key, Mod: k.seen[key]}}
+		op.Then, op.Else = []consistency.Step{put}, []consistency.Step{get}
 	default:
 		second := put
 		second.Key, second.Value = other, put.Value+"b"
-		op.Kind, op.Then = witness.Txn, []witness.Step{get, put, second}
+		op.Kind, op.Then = consistency.Txn, []consistency.Step{get, put, second}
 	}
 	return op
 }
 
 // do sends a request to a random member and records the result.
-func (k *client) do(op *witness.Operation) { k.doAt(k.load.c.some(k.rng, 1)[0], op) }
+func (k *client) do(op *consistency.Operation) { k.doAt(k.load.c.some(k.rng, 1)[0], op) }
 
 // doAt sends a request to the given member and records the result.
-func (k *client) doAt(b *node, op *witness.Operation) {
+func (k *client) doAt(b *node, op *consistency.Operation) {
 	op.Client = k.id
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -158,9 +159,9 @@ func (k *client) doAt(b *node, op *witness.Operation) {
 		return err
 	})
 	op.Return = k.load.c.now()
-	op.Life, op.Outcome = number, witness.OK
+	op.Life, op.Outcome = number, consistency.OK
 	if err != nil {
-		*op = witness.Operation{
+		*op = consistency.Operation{
 			Client:       op.Client,
 			Member:       op.Member,
 			Life:         number,
@@ -173,31 +174,31 @@ func (k *client) doAt(b *node, op *witness.Operation) {
 			Else:         op.Else,
 			Lease:        op.Lease,
 			TTL:          op.TTL,
-			Outcome:      witness.Unknown,
+			Outcome:      consistency.Unknown,
 			Code:         codeOf(err).String(),
 			Error:        err.Error(),
 		}
 		// A lease that is rejected because of permissions may exist.
 		if errors.Is(err, errs.ErrLeaseNotFound) ||
 			(errors.Is(err, errs.ErrPermissionDenied) || errors.Is(err, errs.ErrOverLimit)) && len(op.Then) > 0 {
-			op.Outcome = witness.Rejected
+			op.Outcome = consistency.Rejected
 		}
 	}
 	k.remember(op)
 }
 
-func (k *client) remember(op *witness.Operation) {
+func (k *client) remember(op *consistency.Operation) {
 	k.ops = append(k.ops, *op)
-	if op.Outcome != witness.OK {
+	if op.Outcome != consistency.OK {
 		return
 	}
 	k.load.worked.Add(1)
 	for i, s := range op.Taken() {
 		switch {
-		case s.Kind == witness.Put:
+		case s.Kind == consistency.Put:
 			k.seen[s.Key] = op.Revision
 			k.load.wrote.Add(1)
-		case op.Results[i].KV == nil || s.Kind == witness.Delete:
+		case op.Results[i].KV == nil || s.Kind == consistency.Delete:
 			k.seen[s.Key] = 0
 		default:
 			k.seen[s.Key] = op.Results[i].KV.Mod
@@ -252,13 +253,13 @@ func codeOf(err error) codes.Code {
 }
 
 // send sends the request to the server, as package rpc would.
-func (k *client) send(ctx context.Context, l *life, op *witness.Operation) error {
+func (k *client) send(ctx context.Context, l *life, op *consistency.Operation) error {
 	switch op.Kind {
-	case witness.Grant, witness.KeepAlive, witness.Revoke:
+	case consistency.Grant, consistency.KeepAlive, consistency.Revoke:
 		return k.sendLease(ctx, l, op)
-	case witness.Txn:
+	case consistency.Txn:
 		return k.sendTxn(ctx, l, op)
-	case witness.Get:
+	case consistency.Get:
 		var r pb.RangeResponse
 		serializable := op.Serializable || l.node.c.planted == readsWithoutRound
 		if err := l.carry(
@@ -269,24 +270,24 @@ func (k *client) send(ctx context.Context, l *life, op *witness.Operation) error
 		); err != nil {
 			return err
 		}
-		op.Revision, op.Results = r.Header.Revision, []witness.Result{{KV: first(r.Kvs)}}
-	case witness.Put:
+		op.Revision, op.Results = r.Header.Revision, []consistency.Result{{KV: first(r.Kvs)}}
+	case consistency.Put:
 		var r pb.PutResponse
 		if err := l.carry(ctx, k.as, putOf(op.Then[0]), &r); err != nil {
 			return err
 		}
-		op.Revision, op.Results = r.Header.Revision, []witness.Result{{KV: pairOf(r.PrevKv)}}
-	case witness.Delete:
+		op.Revision, op.Results = r.Header.Revision, []consistency.Result{{KV: pairOf(r.PrevKv)}}
+	case consistency.Delete:
 		var r pb.DeleteRangeResponse
 		if err := l.carry(ctx, k.as, deleteOf(op.Then[0]), &r); err != nil {
 			return err
 		}
-		op.Revision, op.Results = r.Header.Revision, []witness.Result{{KV: first(r.PrevKvs), Deleted: r.Deleted}}
+		op.Revision, op.Results = r.Header.Revision, []consistency.Result{{KV: first(r.PrevKvs), Deleted: r.Deleted}}
 	}
 	return nil
 }
 
-func (k *client) sendTxn(ctx context.Context, l *life, op *witness.Operation) error {
+func (k *client) sendTxn(ctx context.Context, l *life, op *consistency.Operation) error {
 	txn := &pb.TxnRequest{Success: requests(op.Then), Failure: requests(op.Else)}
 	for _, c := range op.If {
 		txn.Compare = append(txn.Compare, &pb.Compare{Key: []byte(c.Key), Target: pb.Compare_MOD, Result: pb.Compare_EQUAL,
@@ -298,7 +299,7 @@ func (k *client) sendTxn(ctx context.Context, l *life, op *witness.Operation) er
 	}
 	op.Revision, op.Succeeded = r.Header.Revision, r.Succeeded
 	for _, x := range r.Responses {
-		var res witness.Result
+		var res consistency.Result
 		switch {
 		case x.GetResponseRange() != nil:
 			res.KV = first(x.GetResponseRange().Kvs)
@@ -312,21 +313,21 @@ func (k *client) sendTxn(ctx context.Context, l *life, op *witness.Operation) er
 	return nil
 }
 
-func putOf(s witness.Step) *pb.PutRequest {
+func putOf(s consistency.Step) *pb.PutRequest {
 	return &pb.PutRequest{Key: []byte(s.Key), Value: []byte(s.Value), Lease: s.Lease, PrevKv: true}
 }
 
-func deleteOf(s witness.Step) *pb.DeleteRangeRequest {
+func deleteOf(s consistency.Step) *pb.DeleteRangeRequest {
 	return &pb.DeleteRangeRequest{Key: []byte(s.Key), PrevKv: true}
 }
 
-func requests(steps []witness.Step) (all []*pb.RequestOp) {
+func requests(steps []consistency.Step) (all []*pb.RequestOp) {
 	for _, s := range steps {
 		op := &pb.RequestOp{}
 		switch s.Kind {
-		case witness.Put:
+		case consistency.Put:
 			op.Request = &pb.RequestOp_RequestPut{RequestPut: putOf(s)}
-		case witness.Delete:
+		case consistency.Delete:
 			op.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: deleteOf(s)}
 		default:
 			op.Request = &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte(s.Key)}}
@@ -336,19 +337,19 @@ func requests(steps []witness.Step) (all []*pb.RequestOp) {
 	return all
 }
 
-func first(kvs []*mvccpb.KeyValue) *witness.Pair {
+func first(kvs []*mvccpb.KeyValue) *consistency.Pair {
 	if len(kvs) == 0 {
 		return nil
 	}
 	return pairOf(kvs[0])
 }
 
-func pairOf(kv *mvccpb.KeyValue) *witness.Pair {
+func pairOf(kv *mvccpb.KeyValue) *consistency.Pair {
 	if kv == nil {
 		return nil
 	}
-	return &witness.Pair{
-		Value:   witness.Digest(kv.Value),
+	return &consistency.Pair{
+		Value:   consistency.Digest(kv.Value),
 		Create:  kv.CreateRevision,
 		Mod:     kv.ModRevision,
 		Version: kv.Version,

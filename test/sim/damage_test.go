@@ -167,7 +167,7 @@ var damages = []damage{
 		ofThree: rejected,
 		do:      func(s *scenario) { must(s.t, s.disk.Corrupt(keyringFile, 100, 1)) },
 	},
-	{name: "keyring missing with the checkpoints", keyring: true, alone: rejected, ofThree: rejected, do: func(s *scenario) {
+	{name: "keyring and checkpoints missing", keyring: true, alone: rejected, ofThree: rejected, do: func(s *scenario) {
 		s.remove(keyringFile)
 		s.remove(snapDir)
 	}},

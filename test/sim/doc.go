@@ -53,15 +53,15 @@
 //	finish  all faults are repaired, clients stop, leases expire. After a last write all
 //	        members must be equal: HashKV, indexes, term, and the content of a checkpoint.
 //	        Conversions to other encryption must be complete
-//	check   package witness
+//	check   package consistency
 //
-// The final history, with which witness compares everything, is combined from the events of all
+// The final history, with which package consistency compares everything, is combined from the events of all
 // watchers, because compactions remove it from the members. Compactions are requested only up to a
 // revision that some watcher has received.
 //
 // # What is checked
 //
-// Package witness checks that each key is linearizable, that each acknowledged write is at its
+// Package consistency checks that each key is linearizable, that each acknowledged write is at its
 // revision and that there are no other changes, that results are not stale, that watches have no
 // gaps and no duplicates, that leases do not expire early whatever the clocks do, and that all
 // members are equal at the end. In addition: a member starts after every power cut. It does not

@@ -15,7 +15,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base/vfs"
 	"keelson/internal/storage/datadir"
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // In half of the histories most members encrypt their files. Faults change their keys, and switch
@@ -91,7 +91,7 @@ func (b *node) searchLocked() {
 		return
 	}
 	b.disk.OnWrite(func(name string, text []byte) {
-		if !strings.HasSuffix(name, ".idx.tmp") && bytes.Contains(text, []byte(witness.KeyPrefix)) {
+		if !strings.HasSuffix(name, ".idx.tmp") && bytes.Contains(text, []byte(consistency.KeyPrefix)) {
 			b.c.journal.error("%s writes plaintext to %s", b.name, name)
 		}
 	})
@@ -141,7 +141,7 @@ func (b *node) search(dir string) {
 		} else if err == nil {
 			text, err = vfs.ReadFile(b.disk, name, 1<<30)
 		}
-		if bytes.Contains(text, []byte(witness.KeyPrefix)) {
+		if bytes.Contains(text, []byte(consistency.KeyPrefix)) {
 			b.c.problem("%s is encrypted, and %s has plaintext", b.name, name)
 		}
 	}

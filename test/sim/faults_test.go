@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"keelson/internal/base/vfs/memfs"
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // fault is one kind of fault. Starting a fault takes effect immediately and returns a function that ends it,
@@ -267,7 +267,7 @@ func moveLeader(h *history, rng *rand.Rand) (end func()) {
 func compact(h *history, rng *rand.Rand) (end func()) {
 	b := h.c.some(rng, 1)[0]
 	at, physical := max(1, h.watchers.farthest()-rng.Int64N(100)), rng.IntN(2) == 0
-	h.compacted = append(h.compacted, witness.Compaction{At: h.c.now(), Revision: at})
+	h.compacted = append(h.compacted, consistency.Compaction{At: h.c.now(), Revision: at})
 	h.job(func() {
 		ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 		defer cancel()

@@ -14,7 +14,7 @@ import (
 
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs/memfs"
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // history is one run of a cluster: rounds of faults while clients send requests, then repairs and
@@ -28,8 +28,8 @@ type history struct {
 	taking   atomic.Bool    // permissions of clients are revoked
 	without  []period       // when clients had no permissions; owned by the job that revokes them
 
-	compacted []witness.Compaction // owned by the main goroutine
-	mayDamage bool                 // see script.damage
+	compacted []consistency.Compaction // owned by the main goroutine
+	mayDamage bool                     // see script.damage
 }
 
 // script has the parameters of a history.
@@ -60,7 +60,7 @@ type script struct {
 }
 
 // play runs the history, in a bubble, and returns what was recorded.
-func (s script) play() (*witness.Record, *journal) {
+func (s script) play() (*consistency.Record, *journal) {
 	c := newCluster(s.seed, s.members, s.planted)
 	c.crowded = s.crowded
 	c.scrubInterval = 5 * time.Second
@@ -76,7 +76,7 @@ func (s script) play() (*witness.Record, *journal) {
 			c.problem("%s does not start: %v", b.name, err)
 		}
 	}
-	rec := &witness.Record{Name: "sim", Seed: s.seed, Network: "simulated"}
+	rec := &consistency.Record{Name: "sim", Seed: s.seed, Network: "simulated"}
 	if c.allServe() {
 		if s.seed%3 == 0 {
 			c.lockUp()
@@ -225,7 +225,7 @@ func (h *history) settle() bool {
 }
 
 // finish ends all faults, waits until the cluster is idle, and records the state of all members.
-func (h *history) finish(rec *witness.Record) {
+func (h *history) finish(rec *consistency.Record) {
 	c := h.c
 	h.settle()
 	c.checkNoFalseDamage()
@@ -245,7 +245,7 @@ func (h *history) finish(rec *witness.Record) {
 			if err := l.carry(
 				ctx,
 				operator,
-				&pb.PutRequest{Key: []byte(witness.ServingKey), Value: []byte("x")},
+				&pb.PutRequest{Key: []byte(consistency.ServingKey), Value: []byte("x")},
 				&r,
 			); err != nil {
 				return err
@@ -268,7 +268,7 @@ func (h *history) finish(rec *witness.Record) {
 }
 
 // giveUp ends a history that has failed already. Waiting for goroutines could take forever.
-func (h *history) giveUp(rec *witness.Record) {
+func (h *history) giveUp(rec *consistency.Record) {
 	h.c.calm()
 	h.jobs.Wait()
 	rec.Operations = h.load.end()
@@ -277,7 +277,7 @@ func (h *history) giveUp(rec *witness.Record) {
 }
 
 // equal waits until all members have the same state and returns it.
-func (c *cluster) equal(revision int64) (all []witness.MemberEnd) {
+func (c *cluster) equal(revision int64) (all []consistency.MemberEnd) {
 	c.must("all members to be equal", func() bool {
 		all = c.states(revision)
 		return len(all) == len(c.present()) && allEqual(all)
@@ -286,7 +286,7 @@ func (c *cluster) equal(revision int64) (all []witness.MemberEnd) {
 }
 
 // states returns the state of each member.
-func (c *cluster) states(revision int64) (all []witness.MemberEnd) {
+func (c *cluster) states(revision int64) (all []consistency.MemberEnd) {
 	for _, b := range c.present() {
 		ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 		_, err := b.ask(ctx, func(l *life) error {
@@ -304,7 +304,7 @@ func (c *cluster) states(revision int64) (all []witness.MemberEnd) {
 			}
 			all = append(
 				all,
-				witness.MemberEnd{
+				consistency.MemberEnd{
 					Name:            b.name,
 					Hash:            hash.Hash,
 					HashRevision:    hash.HashRevision,
@@ -328,7 +328,7 @@ func (c *cluster) states(revision int64) (all []witness.MemberEnd) {
 	return all
 }
 
-func allEqual(ms []witness.MemberEnd) bool {
+func allEqual(ms []consistency.MemberEnd) bool {
 	for _, m := range ms {
 		m.Name = ms[0].Name
 		if m != ms[0] {

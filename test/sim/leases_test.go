@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"keelson/internal/base"
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // leasePrefix is the prefix of keys with a lease.
@@ -20,9 +20,9 @@ func (k *client) holdLeases() {
 	for k.load.ctx.Err() == nil {
 		k.n++
 		lease := int64(k.id+1)<<32 | int64(k.n)
-		grant := witness.Operation{Kind: witness.Grant, Lease: lease, TTL: 2 + k.rng.Int64N(9)}
+		grant := consistency.Operation{Kind: consistency.Grant, Lease: lease, TTL: 2 + k.rng.Int64N(9)}
 		k.do(&grant)
-		if grant.Outcome != witness.OK {
+		if grant.Outcome != consistency.OK {
 			k.think(true)
 			continue
 		}
@@ -31,44 +31,44 @@ func (k *client) holdLeases() {
 			if !passTime(k.load.ctx, time.Duration(k.rng.Int64N(int64(time.Duration(grant.TTL)*time.Second)*2/3))) {
 				return
 			}
-			alive := witness.Operation{Kind: witness.KeepAlive, Lease: lease}
+			alive := consistency.Operation{Kind: consistency.KeepAlive, Lease: lease}
 			k.do(&alive)
-			if alive.Outcome == witness.Rejected {
+			if alive.Outcome == consistency.Rejected {
 				break
 			}
 		}
 		if k.rng.IntN(3) == 0 {
-			k.do(&witness.Operation{Kind: witness.Revoke, Lease: lease})
+			k.do(&consistency.Operation{Kind: consistency.Revoke, Lease: lease})
 		}
 	}
 }
 
 // hang attaches two keys to a lease, in one txn or one at a time.
 func (k *client) hang(lease int64) {
-	var steps []witness.Step
+	var steps []consistency.Step
 	for _, x := range []string{"a", "b"} {
-		steps = append(steps, witness.Step{Kind: witness.Put, Key: fmt.Sprintf("%s%d/%s", leasePrefix, k.id, x),
+		steps = append(steps, consistency.Step{Kind: consistency.Put, Key: fmt.Sprintf("%s%d/%s", leasePrefix, k.id, x),
 			Value: fmt.Sprintf("c%d-%d%s", k.id, k.n, x), Lease: lease})
 	}
 	if k.rng.IntN(2) == 0 {
-		k.do(&witness.Operation{Kind: witness.Txn, Then: steps})
+		k.do(&consistency.Operation{Kind: consistency.Txn, Then: steps})
 		return
 	}
 	for _, s := range steps {
-		k.do(&witness.Operation{Kind: witness.Put, Then: []witness.Step{s}})
+		k.do(&consistency.Operation{Kind: consistency.Put, Then: []consistency.Step{s}})
 	}
 }
 
-func (k *client) sendLease(ctx context.Context, l *life, op *witness.Operation) error {
+func (k *client) sendLease(ctx context.Context, l *life, op *consistency.Operation) error {
 	switch op.Kind {
-	case witness.Grant:
+	case consistency.Grant:
 		var r pb.LeaseGrantResponse
 		err := l.carry(ctx, k.as, &pb.LeaseGrantRequest{ID: op.Lease, TTL: op.TTL}, &r)
 		if err == nil {
 			op.TTL = r.TTL
 		}
 		return err
-	case witness.KeepAlive:
+	case consistency.KeepAlive:
 		ttl, ok, err := l.Server.Leases.RenewNow(k.as, base.LeaseID(op.Lease))
 		if !ok {
 			ttl, err = l.Server.Leases.LeaseRenew(k.as.context(ctx), base.LeaseID(op.Lease))

@@ -19,7 +19,7 @@ import (
 
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/frontend/httpserver"
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // The rounds of a history check safety, and that the cluster recovers once their faults end. That
@@ -249,9 +249,9 @@ func (v *visitor) checkServes() {
 		v.client.n++
 		lease = int64(v.client.id+1)<<32 | int64(v.client.n)
 		// The lease outlasts any permitted downtime, so losing it is a failure.
-		return v.send(witness.Operation{Kind: witness.Grant, Lease: lease, TTL: int64(2 * maxDowntime / time.Second)})
+		return v.send(consistency.Operation{Kind: consistency.Grant, Lease: lease, TTL: int64(2 * maxDowntime / time.Second)})
 	}
-	renew := func() bool { return v.send(witness.Operation{Kind: witness.KeepAlive, Lease: lease}) }
+	renew := func() bool { return v.send(consistency.Operation{Kind: consistency.KeepAlive, Lease: lease}) }
 	watch := func() bool {
 		v.lastError = fmt.Sprintf("no event for revision %d", v.revision)
 		return v.h.watchers.reachedAt(v.node) >= v.revision
@@ -270,7 +270,7 @@ func (v *visitor) checkServes() {
 	if v.await("/livez and /readyz", func() bool { return v.probe("/livez") && v.probe("/readyz") }) {
 		c.journal.note("%s served with %v of downtime", v.node.name, v.downtime.Round(time.Millisecond))
 	}
-	v.send(witness.Operation{Kind: witness.Revoke, Lease: lease}) // otherwise it expires
+	v.send(consistency.Operation{Kind: consistency.Revoke, Lease: lease}) // otherwise it expires
 }
 
 // await retries a request until it succeeds or the member has used up its downtime.
@@ -319,8 +319,8 @@ func (v *visitor) checkProbes() {
 func (v *visitor) write() bool {
 	v.client.n++
 	value := fmt.Sprintf("c%d-%d", v.client.id, v.client.n)
-	put := witness.Step{Kind: witness.Put, Key: v.key(), Value: value}
-	if !v.send(witness.Operation{Kind: witness.Put, Then: []witness.Step{put}}) {
+	put := consistency.Step{Kind: consistency.Put, Key: v.key(), Value: value}
+	if !v.send(consistency.Operation{Kind: consistency.Put, Then: []consistency.Step{put}}) {
 		return false
 	}
 	v.revision = v.client.seen[put.Key]
@@ -328,18 +328,20 @@ func (v *visitor) write() bool {
 }
 
 func (v *visitor) read() bool {
-	return v.send(witness.Operation{Kind: witness.Get, Then: []witness.Step{{Kind: witness.Get, Key: v.key()}}})
+	return v.send(consistency.Operation{
+		Kind: consistency.Get, Then: []consistency.Step{{Kind: consistency.Get, Key: v.key()}},
+	})
 }
 
 // key returns a key that no other client uses, which keeps the search for a linearization short.
-func (v *visitor) key() string { return fmt.Sprint(witness.KeyPrefix, "visitor", v.client.id) }
+func (v *visitor) key() string { return fmt.Sprint(consistency.KeyPrefix, "visitor", v.client.id) }
 
-func (v *visitor) send(op witness.Operation) bool {
+func (v *visitor) send(op consistency.Operation) bool {
 	v.client.doAt(v.node, &op)
-	if op.Outcome != witness.OK {
+	if op.Outcome != consistency.OK {
 		v.lastError = op.Error
 	}
-	return op.Outcome == witness.OK
+	return op.Outcome == consistency.OK
 }
 
 // probe reports whether a health page responds with status 200 in time.

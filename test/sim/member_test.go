@@ -22,7 +22,7 @@ import (
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/config"
 	"keelson/internal/frontend/httpserver"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // smallSizes holds sizes so small that a few hundred writes require new segments and checkpoints.
@@ -88,7 +88,7 @@ type life struct {
 	host   *host
 	server *http.Server
 
-	metrics *obs.Metrics
+	metrics *observability.Metrics
 }
 
 func (l *life) isGone() bool {
@@ -152,7 +152,7 @@ func (b *node) start(ctx context.Context) error {
 		sizes.WindowWrites, cfg.Admission.MaxQueueTime = 1, time.Millisecond
 	}
 	stopRepairing := func() {}
-	l.metrics = obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{})
+	l.metrics = observability.NewMetrics(prometheus.NewRegistry(), observability.MetricsOptions{})
 	l.Member, err = app.StartMember(ctx, cfg, app.Outside{
 		FS: d, Clock: b.clock, Sizes: sizes,
 		DialPeer: func(ctx context.Context, _, to string) (net.Conn, error) {

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"testing"
 
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // seedScheduler lets a seed decide the order of goroutines in the next bubble, until stop is called.
@@ -23,7 +23,7 @@ func canReplay() bool { return seedScheduler != nil }
 
 // transcript returns everything that two runs of a seed must have in common: the journal, followed by
 // the record of what the clients saw.
-func transcript(t *testing.T, rec *witness.Record, j *journal) []string {
+func transcript(t *testing.T, rec *consistency.Record, j *journal) []string {
 	t.Helper()
 	seen, err := json.MarshalIndent(rec, "", " ")
 	must(t, err)

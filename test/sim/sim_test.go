@@ -15,7 +15,7 @@ import (
 
 	"keelson/internal/base/clock"
 	"keelson/internal/base/errs"
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // Flags for longer runs and for repeating a history.
@@ -27,7 +27,7 @@ var (
 	simTime    = flag.Duration("sim.time", 0, "play histories for so long")
 	simFirst   = flag.Uint64("sim.first", 1, "seed of the first of several histories")
 	simFaults  = flag.String("sim.faults", "", "names of faults, separated by commas: no others")
-	simPlant   = flag.String("sim.plant", "", "a fault of planted_test.go, to see how it shows")
+	simPlant   = flag.String("sim.plant", "", "a fault of injectedbugs_test.go, to see how it shows")
 	simKeep    = flag.String("sim.keep", "", "directory for the journals of failed histories, and for all transcripts")
 )
 
@@ -111,7 +111,7 @@ func TestBacklog(t *testing.T) {
 		rec, _ := judge(t, script{seed: seed, members: 3, hurried: 2 * time.Second, crowded: true})
 		if slices.ContainsFunc(
 			rec.Operations,
-			func(op witness.Operation) bool { return strings.Contains(op.Error, errs.ErrOverLimit.Text) },
+			func(op consistency.Operation) bool { return strings.Contains(op.Error, errs.ErrOverLimit.Text) },
 		) {
 			return
 		}
@@ -127,7 +127,7 @@ func TestMembersChange(t *testing.T) {
 
 // judge runs a history and reports its problems. In a build that can replay, it plays a failing
 // history a second time to confirm that the printed command reproduces it.
-func judge(t *testing.T, s script) (*witness.Record, *journal) {
+func judge(t *testing.T, s script) (*consistency.Record, *journal) {
 	t.Helper()
 	if canReplay() {
 		// A panic or a hang leaves no chance to print this afterwards.
@@ -138,7 +138,7 @@ func judge(t *testing.T, s script) (*witness.Record, *journal) {
 	if canReplay() {
 		first = transcript(t, rec, j) // before Check, which fills in the outcomes that it can deduce
 	}
-	v := witness.Check(rec, "")
+	v := consistency.Check(rec, "")
 	t.Logf("%s; %d terms, %d snapshots installed, %d repairs", v.Summary(rec), len(j.leaders),
 		j.count("applied snapshot"), j.count(repairedMessage))
 	if canReplay() {
@@ -171,7 +171,7 @@ func keep(t *testing.T, name string, b []byte) {
 }
 
 // play runs a history in its own bubble.
-func play(t *testing.T, s script) (rec *witness.Record, j *journal) {
+func play(t *testing.T, s script) (rec *consistency.Record, j *journal) {
 	t.Helper()
 	if canReplay() {
 		stop := seedScheduler(t, s.seed)

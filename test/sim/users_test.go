@@ -15,7 +15,7 @@ import (
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
 	"keelson/internal/state/auth"
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // In every third history authentication is enabled. Clients log in with a password. Operators have
@@ -139,14 +139,14 @@ func (h *history) users(rng *rand.Rand, r authRequest, done error) bool {
 
 // denied reports requests that were served although the client had no permissions, and requests that were
 // rejected although it had them. Serializable reads are not checked, because the member may lag.
-func (h *history) denied(ops []witness.Operation) {
+func (h *history) denied(ops []consistency.Operation) {
 	for _, op := range ops {
 		if op.Serializable || len(op.Then) == 0 {
 			continue
 		}
 		rejected, may := op.Code == codes.PermissionDenied.String(), true
 		for _, p := range h.without {
-			if op.Outcome == witness.OK && op.Call >= p.from && op.Return <= p.to {
+			if op.Outcome == consistency.OK && op.Call >= p.from && op.Return <= p.to {
 				h.c.problem(
 					"client %d, call at %d: %s: answered although it had no rights from %d to %d",
 					op.Client,

@@ -15,7 +15,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/state/watch"
-	"keelson/internal/testing/witness"
+	"keelson/internal/testing/consistency"
 )
 
 // watcher receives all changes from one node. After a restart or an error it opens a new watch at
@@ -26,7 +26,7 @@ type watcher struct {
 	reached atomic.Int64 // all revisions up to this one were received or compacted
 
 	mu       sync.Mutex
-	sessions []witness.WatchSession
+	sessions []consistency.WatchSession
 }
 
 // watchers has one watcher for each node.
@@ -92,7 +92,7 @@ func (w *watcher) follow(ctx context.Context, l *life) {
 	}
 	s := newPumped(l.Hub())
 	defer s.Close()
-	session := witness.WatchSession{Member: w.node.place, Start: w.reached.Load() + 1, Prev: true}
+	session := consistency.WatchSession{Member: w.node.place, Start: w.reached.Load() + 1, Prev: true}
 	s.Create(watch.CreateRequest{KeyRange: all, StartRev: session.Start, PrevKV: true, ProgressNotify: true})
 	err := w.take(ctx, l, s, &session)
 	if err != nil {
@@ -103,7 +103,7 @@ func (w *watcher) follow(ctx context.Context, l *life) {
 	w.sessions = append(w.sessions, session)
 }
 
-func (w *watcher) take(ctx context.Context, l *life, s *pumped, session *witness.WatchSession) error {
+func (w *watcher) take(ctx context.Context, l *life, s *pumped, session *consistency.WatchSession) error {
 	for {
 		turn, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 		r, err := s.Next(turn)
@@ -136,8 +136,8 @@ func (w *watcher) take(ctx context.Context, l *life, s *pumped, session *witness
 	}
 }
 
-func (w *watcher) response(r watch.Response) (a witness.WatchResponse, err error) {
-	a = witness.WatchResponse{At: w.node.c.now(), Revision: r.HeaderRevision, Progress: len(r.Events) == 0}
+func (w *watcher) response(r watch.Response) (a consistency.WatchResponse, err error) {
+	a = consistency.WatchResponse{At: w.node.c.now(), Revision: r.HeaderRevision, Progress: len(r.Events) == 0}
 	for _, b := range r.Events {
 		var e mvccpb.Event
 		if err := proto.Unmarshal(b, &e); err != nil {
@@ -146,7 +146,7 @@ func (w *watcher) response(r watch.Response) (a witness.WatchResponse, err error
 		}
 		a.Events = append(
 			a.Events,
-			witness.Event{
+			consistency.Event{
 				Key:    string(e.Kv.Key),
 				Delete: e.Type == mvccpb.Event_DELETE,
 				Pair:   *pairOf(e.Kv),
@@ -168,7 +168,7 @@ func (w *watcher) response(r watch.Response) (a witness.WatchResponse, err error
 }
 
 // end waits until all watchers have received the given revision, and returns all watch sessions.
-func (ws *watchers) end(revision int64) (all []witness.WatchSession) {
+func (ws *watchers) end(revision int64) (all []consistency.WatchSession) {
 	for _, w := range ws.all {
 		if w.node.life.Load() != nil {
 			ws.c.must(
@@ -186,12 +186,12 @@ func (ws *watchers) end(revision int64) (all []witness.WatchSession) {
 }
 
 // final returns the whole history. It combines all watches, because any single watch may have missed compacted
-// revisions. If two watches disagree, package witness determines which is wrong.
-func final(sessions []witness.WatchSession, last int64) (all []witness.Event) {
-	told := map[int64][]witness.Event{}
+// revisions. If two watches disagree, package consistency determines which is wrong.
+func final(sessions []consistency.WatchSession, last int64) (all []consistency.Event) {
+	told := map[int64][]consistency.Event{}
 	for _, s := range sessions {
 		for _, a := range s.Responses {
-			whole := map[int64][]witness.Event{}
+			whole := map[int64][]consistency.Event{}
 			for _, e := range a.Events {
 				whole[e.Pair.Mod] = append(whole[e.Pair.Mod], e)
 			}

@@ -7,9 +7,9 @@
 // So that no caller has to remember this, text is also checked where it leaves the process:
 //
 //	responses      rpc.Codec calls Message
-//	log lines      the encoder of package obs calls JSON and HideSecrets
-//	metric labels  package obs calls Escape
-//	spans          package obs replaces invalid UTF-8 and nothing else, to stay close to etcd's spans
+//	log lines      the encoder of package observability calls JSON and HideSecrets
+//	metric labels  package observability calls Escape
+//	spans          package observability replaces invalid UTF-8 and nothing else, to stay close to etcd's spans
 //
 // The console has its own escaping, because keys that it shows must convert back to the same bytes.
 package safetext

@@ -6,7 +6,7 @@
 // runs a Front on it, which detects each connection's protocol, performs the TLS handshake, and hands
 // the connection to the gRPC or HTTP server.
 //
-// Other packages determine health (see Health), collect metrics (obs), load certificates (tlsconf),
+// Other packages determine health (see Health), collect metrics (observability), load certificates (tlsconf),
 // and serve gRPC (grpcserver) and the JSON API under /v3/ (jsongateway).
 //
 // A Front runs one goroutine that accepts connections, one for each connection whose protocol is not

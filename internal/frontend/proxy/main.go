@@ -13,7 +13,7 @@ import (
 
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // System holds the command's operating system dependencies.
@@ -75,12 +75,14 @@ func Main(ctx context.Context, sys System) int {
 }
 
 // newLog logs JSON to standard error.
-func newLog(sys System, debug bool) (*obs.Log, error) {
+func newLog(sys System, debug bool) (*observability.Log, error) {
 	level := "info"
 	if debug {
 		level = "debug"
 	}
-	lg, err := obs.NewLog(obs.LogOptions{Level: level, Outputs: []string{"stderr"}, Stderr: sys.Stderr, Clock: sys.Clock})
+	lg, err := observability.NewLog(observability.LogOptions{
+		Level: level, Outputs: []string{"stderr"}, Stderr: sys.Stderr, Clock: sys.Clock,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +104,7 @@ func notifyReady(sys System, lg *zap.Logger) {
 // each client connection needs a second connection to a member.
 func maxConnections() (int, error) {
 	const reserved = 32 // standard streams, listeners, name services
-	limit, err := obs.DescriptorLimit()
+	limit, err := observability.DescriptorLimit()
 	if err != nil {
 		return 0, err
 	}

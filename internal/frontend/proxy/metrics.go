@@ -11,19 +11,19 @@ import (
 
 	"keelson/internal/base/clock"
 	"keelson/internal/config"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // metrics exposes the same metrics as a member. The proxy updates only the proxy and RPC metrics.
 type metrics struct {
-	obs.ProxyMetrics
-	server *obs.Metrics
+	observability.ProxyMetrics
+	server *observability.Metrics
 }
 
 func newMetrics(c clock.Clock) *metrics {
-	server := obs.NewMetrics(
+	server := observability.NewMetrics(
 		prometheus.NewRegistry(),
-		obs.MetricsOptions{ServerVersion: config.Version, KeelsonVersion: config.KeelsonVersion, Clock: c},
+		observability.MetricsOptions{ServerVersion: config.Version, KeelsonVersion: config.KeelsonVersion, Clock: c},
 	)
 	return &metrics{server.Proxy, server}
 }
@@ -31,7 +31,7 @@ func newMetrics(c clock.Clock) *metrics {
 func (m *metrics) handler() http.Handler { return m.server.Handler(nil) }
 
 // series returns the counters of a method.
-func (m *metrics) series(fullMethod string, typ string) *obs.MethodSeries {
+func (m *metrics) series(fullMethod string, typ string) *observability.MethodSeries {
 	service, name, _ := strings.Cut(strings.TrimPrefix(fullMethod, "/"), "/")
 	return m.server.GRPC.Method(service, name, typ)
 }
@@ -51,7 +51,7 @@ func (m *metrics) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo
 
 // stream counts streams and their messages.
 func (m *metrics) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, call grpc.StreamHandler) error {
-	s := m.series(info.FullMethod, obs.StreamType(info.IsClientStream, info.IsServerStream))
+	s := m.series(info.FullMethod, observability.StreamType(info.IsClientStream, info.IsServerStream))
 	started := s.Started()
 	err := call(srv, &countedStream{ss, s})
 	s.Handled(status.Code(err), started)
@@ -60,7 +60,7 @@ func (m *metrics) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerI
 
 type countedStream struct {
 	grpc.ServerStream
-	series *obs.MethodSeries
+	series *observability.MethodSeries
 }
 
 func (c *countedStream) RecvMsg(m any) error {

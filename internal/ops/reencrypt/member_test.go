@@ -31,7 +31,7 @@ import (
 	"keelson/internal/storage/datadir"
 	"keelson/internal/storage/encryption"
 	"keelson/internal/storage/encryption/keyring"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 // harness starts a member several times on the same disk, with different keys. Its tests run in a
@@ -70,7 +70,7 @@ func (s *harness) start(key string) {
 		Clock:   clock.Real{},
 		Logger:  zap.NewNop(),
 		Rand:    rand.New(rand.NewPCG(1, 2)),
-		Metrics: obs.NewMetrics(s.metrics, obs.MetricsOptions{}),
+		Metrics: observability.NewMetrics(s.metrics, observability.MetricsOptions{}),
 		LockDB:  func(string, time.Duration) (io.Closer, error) { return io.NopCloser(nil), nil },
 		Sizes: app.Sizes{
 			WALSegmentBytes:    16 << 10,

@@ -25,7 +25,7 @@ import (
 	"keelson/internal/base/wire"
 	"keelson/internal/config"
 	"keelson/internal/server/caller"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 func must(t *testing.T, err error) {
@@ -116,7 +116,7 @@ func (c *cluster) start(i int) error {
 	}
 	m, err := app.StartMember(c.t.Context(), &cfg, app.Outside{
 		FS: c.disks[i], Clock: clock.Real{}, Logger: c.logger, Rand: rand.New(rand.NewPCG(1, uint64(i))),
-		Metrics:  obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{}),
+		Metrics:  observability.NewMetrics(prometheus.NewRegistry(), observability.MetricsOptions{}),
 		Sizes:    app.Sizes{WALSegmentBytes: 16 << 10, RevlogSegmentBytes: 8 << 10, RevlogTailBytes: 1 << 10},
 		DialPeer: c.dial, Restarts: true,
 		Repairing: func(peers http.Handler) { c.serve(i, peers) },

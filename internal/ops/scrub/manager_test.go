@@ -22,7 +22,7 @@ import (
 	"keelson/internal/base/wire"
 	"keelson/internal/config"
 	"keelson/internal/server/caller"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 func must(t testing.TB, err error) {
@@ -44,7 +44,7 @@ func start(t *testing.T, disk *memfs.Mem, key string) *app.Member {
 		Clock:   clock.Real{},
 		Logger:  zap.NewNop(),
 		Rand:    rand.New(rand.NewPCG(1, 2)),
-		Metrics: obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{}),
+		Metrics: observability.NewMetrics(prometheus.NewRegistry(), observability.MetricsOptions{}),
 		LockDB:  func(string, time.Duration) (io.Closer, error) { return io.NopCloser(nil), nil },
 		Getenv:  func(string) string { return "a:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=" },
 		Sizes: app.Sizes{

@@ -13,5 +13,5 @@
 // History that has not been backed up yet is not reclaimed, within limits. See KeepHistory.
 //
 // A full disk raises no alarm; writes are simply rejected until there is free space again. A committed entry
-// must be applied, so the space for an entry is checked before it enters the raft log (room.go).
+// must be applied, so the space for an entry is checked before it enters the raft log (freespace.go).
 package space

@@ -147,7 +147,10 @@ func TestSpentOn(t *testing.T) {
 			m.SyncBegins()
 		}
 		m.Open().Slow(
-			SlowCall{Writes: true, Arrived: at, Agreed: at.Add(1000 * ms), Responded: at.Add(1007 * ms), Sent: at.Add(1007 * ms)},
+			SlowCall{
+				Writes: true, Arrived: at, Agreed: at.Add(1000 * ms),
+				Responded: at.Add(1007 * ms), Sent: at.Add(1007 * ms),
+			},
 		)
 		if s := m.Slow(1)[0]; s.SyncingUs != c.want.Microseconds() || s.SyncingUs+s.RaftUs != 1e6 || s.ApplyingUs != 7000 {
 			t.Errorf("%s: slow call = %v, want %v of syncing, 1s of syncing and raft together, and 7ms of applying",

@@ -15,7 +15,7 @@ import (
 	"keelson/internal/ops/backup"
 	"keelson/internal/server"
 	"keelson/internal/state/timeline"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 const (
@@ -62,10 +62,10 @@ type Manager struct {
 		// state is the digest of the state in the last log file. It is reset to zero after a base, so
 		// that the next log file includes the state again.
 		state   [sha256.Size]byte
-		waiting []chan<- result  // callers waiting for the next base
-		failed  map[string]error // the last failure of each job, until it succeeds
-		removal error            // why old files could not be merged or removed the last time
-		figures obs.Backups      // excludes the values derived from progress
+		waiting []chan<- result       // callers waiting for the next base
+		failed  map[string]error      // the last failure of each job, until it succeeds
+		removal error                 // why old files could not be merged or removed the last time
+		figures observability.Backups // excludes the values derived from progress
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"keelson/internal/base/errs"
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/ops/backup"
-	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/observability"
 )
 
 var (
@@ -140,7 +140,7 @@ func (m *Manager) BackupCheck(
 }
 
 // Figures returns the current metric values, and whether this member is on duty.
-func (m *Manager) Figures() (obs.Backups, bool) {
+func (m *Manager) Figures() (observability.Backups, bool) {
 	onDuty, pinned := m.OnDuty(), m.Server.Space.HistoryBytes()
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -1,0 +1,175 @@
+package server
+
+import (
+	"context"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/consensus/leader"
+	"keelson/internal/consensus/readindex"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/authsvc"
+	"keelson/internal/server/autocompact"
+	"keelson/internal/server/caller"
+	"keelson/internal/server/catchup"
+	"keelson/internal/server/checkpointer"
+	"keelson/internal/server/compactor"
+	"keelson/internal/server/hashcheck"
+	"keelson/internal/server/health"
+	"keelson/internal/server/leasesvc"
+	"keelson/internal/server/membersvc"
+	"keelson/internal/server/space"
+	"keelson/internal/server/versionsvc"
+)
+
+// Parts holds the components of a member other than the request path. Other packages use the exported fields.
+// New sets the callers, Queues and Users fields; Bind sets the rest.
+type Parts struct {
+	reads       *readindex.Rounds      // combines linearizable reads
+	leader      *leader.Tracker        // knows which member leads
+	callers     *caller.Resolver       // finds the user of a request
+	Queues      *admission.Controller  // orders requests under a backlog, and enforces the limits
+	Users       *authsvc.Manager       // changes users and logs them in
+	Leases      *leasesvc.Manager      // serves leases and revokes them when they expire
+	Cluster     *membersvc.Manager     // changes the members of the cluster
+	Versions    *versionsvc.Manager    // decides the version of the cluster and downgrades it
+	CatchUp     *catchup.Manager       // sends snapshots to members that are behind, and receives them
+	HashCheck   *hashcheck.Checker     // finds members whose data differs
+	Health      *health.Monitor        // knows the problems of this member
+	Space       *space.Manager         // keeps the revision log below its quota
+	checkpoints *checkpointer.Manager  // makes the applied state durable
+	compactor   *compactor.Compactor   // runs compactions
+	retention   *autocompact.Compactor // compacts automatically
+}
+
+// Bind connects the server to its replica, and the peer transport to the known members. It must be called
+// before the replica is started.
+func (s *Server) Bind(r *replica.Replica) {
+	s.rep = r
+	c := &s.cfg
+	s.reads = readindex.New(readindex.Config{
+		Ask: r.ReadIndex, NextID: s.ids.next, Applied: s.Applied, Slow: s.readIsSlow,
+		Leads: func() base.Term { return s.leader.Term() }, Now: c.Clock.Now,
+	})
+	s.leader = leader.New(leader.Config{
+		ID: c.MemberID, ElectionTimeout: c.ElectionTimeout, RequestTimeout: c.requestTimeout(),
+		Members: c.Machine.Members, Replica: r, Reads: s.reads, Peers: s.peers, Applied: s.Applied,
+		Clock: c.Clock, Life: s.life, Logger: s.log,
+	})
+	s.compactor = compactor.New(compactor.Config{
+		KV:       s.kv,
+		Batch:    c.CompactionBatch,
+		Pause:    c.CompactionPause,
+		Clock:    c.Clock,
+		Life:     s.life,
+		Logger:   s.log,
+		Metrics:  c.Metrics,
+		Nudge:    r.Nudge,
+		Finished: func() { s.Space.Reclaim() },
+		Sizes:    func() []zap.Field { return space.Sizes(s.Log().Stats()) },
+	})
+	s.Space = space.New(space.Config{
+		ID: c.MemberID, Quota: c.QuotaBytes, Member: s, KV: s.kv, Alarms: c.Machine.Alarms, WAL: c.WAL,
+		FS: c.FS, Dir: c.SnapDir, Compactor: s.compactor, Ready: s.ready,
+		DiskFull: func() { s.Health.ReportDiskFull() },
+		Clock:    c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
+	})
+	s.checkpoints = checkpointer.New(checkpointer.Config{
+		Member: s, Machine: c.Machine, Replica: r, WAL: c.WAL, Space: s.Space, Compactor: s.compactor,
+		HoldsLog: func(below base.Index) bool { return s.CatchUp.HoldsLog(below) },
+		FS:       c.FS, Keys: c.Keys, Dir: c.SnapDir, Kept: c.Checkpoints, Entries: c.SnapshotCount, Bytes: c.SnapshotBytes,
+		CatchUpEntries: c.CatchUpEntries, IndexRecords: c.IndexRecords, IndexBytes: c.IndexBytes,
+		Clock: c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
+	})
+	s.Space.Checkpoints = s.checkpoints
+	s.Health = health.New(health.Config{
+		ElectionTimeout: c.ElectionTimeout, Members: c.Machine.Members, Leader: s.leader, SpaceOK: s.Space.OK,
+		CheckDisk: s.Space.CheckDisk, Replica: r,
+		Metrics: c.Metrics, Clock: c.Clock, Life: s.life, Logger: s.log, Guard: c.Guard,
+	})
+	s.retention = autocompact.New(autocompact.Config{
+		Policy: c.Retention, KV: s.kv, Leader: s.leader, Member: s, Clock: c.Clock, Life: s.life, Logger: s.log,
+	})
+	s.HashCheck = hashcheck.New(hashcheck.Config{
+		ID:                 c.MemberID,
+		ClusterID:          c.ClusterID,
+		Interval:           c.CorruptCheck,
+		CompactionInterval: c.CompactHashCheck,
+		DigestInterval:     c.DigestInterval,
+		RequestTimeout:     c.requestTimeout(),
+		KV:                 s.kv,
+		Members:            c.Machine.Members,
+		Leader:             s.leader,
+		Peers:              s.peers,
+		Ready:              s.ready,
+		SetDiverged:        r.SetDiverged,
+		Member:             s,
+		ReadError:          s.readError,
+		Clock:              c.Clock,
+		Life:               s.life,
+		Logger:             s.log,
+	})
+	s.Cluster = membersvc.New(membersvc.Config{
+		ID: c.MemberID, ClusterID: c.ClusterID, Name: c.Name, ClientURLs: c.ClientURLs,
+		Strict: !c.LaxReconfig, Alone: c.Peers == nil, RequestTimeout: c.requestTimeout(),
+		Members: c.Machine.Members, Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
+		Progress: r.Progress, Metrics: s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
+	})
+	s.Versions = versionsvc.New(versionsvc.Config{
+		ID: c.MemberID, ClusterID: c.ClusterID, Server: c.Version, Storage: c.StorageVersion,
+		DowngradeCheck: c.DowngradeCheck, RequestTimeout: c.requestTimeout(),
+		Members: c.Machine.Members, Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
+		Checkpoint:        func(ctx context.Context) error { return s.checkpoints.Take(ctx, checkpointer.Keep) },
+		RequestCheckpoint: s.checkpoints.Request,
+		CompactLog:        r.Compact,
+		Metrics:           s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
+	})
+	s.Cluster.ConnectPeers()
+	s.CatchUp = catchup.New(catchup.Config{
+		Member: catchupMember{s}, Machine: c.Machine, Replica: r, Peers: s.peers, Metrics: c.Metrics,
+		Life: s.life, Clock: c.Clock, Logger: s.log, FS: c.FS, SnapDir: c.SnapDir,
+		Transfer: c.Receive, HashBytes: c.HashBytes, FreeSpace: s.purgeRaftLog,
+		Diverged:   s.HashCheck.SignalOutvoted,
+		IsOutvoted: func() bool { return s.HashCheck.Equality().Outvoted },
+	})
+	s.Leases = leasesvc.New(leasesvc.Config{
+		Machine: c.Machine, ElectionTimeout: c.ElectionTimeout, RequestTimeout: c.requestTimeout(),
+		Checkpoints: c.LeaseCheckpoints, IsKeelson: s.isKeelson, Ready: s.ready,
+		Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
+		NextID: s.ids.next, Revision: s.revision, Header: s.pbHeader,
+		Clock: c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics, Guard: c.Guard,
+	})
+}
+
+// Start starts the goroutines of the server. The caller starts the replica.
+func (s *Server) Start() {
+	s.life.Go("checkpointer", s.checkpoints.Run)
+	s.life.Go("reclaimer", s.Space.RunReclaim)
+	s.life.Go("index writer", s.checkpoints.RunIndex)
+	s.life.Go("compactor", s.compactor.Run)
+	s.life.Go("leases", s.Leases.Run)
+	s.life.Go("inherited lease checkpoints", s.Leases.ClearInherited)
+	s.life.Go("monitor", s.Health.Run)
+	s.life.Go("disk monitor", s.Health.RunDisk)
+	s.life.Go("condition", s.Health.RunCondition)
+	s.life.Go("publisher", func() {
+		if s.Cluster.Publish() {
+			close(s.ready)
+		}
+	})
+	s.life.Go("alarmer", s.Space.RunAlarm)
+	s.life.Go("cluster version", s.Versions.Run)
+	s.life.Go("storage version", s.Versions.RunStorage)
+	s.life.Go("downgrade", s.Versions.RunDowngrade)
+	s.life.Go("leaver", s.Cluster.Run)
+	s.life.Go("retention", s.retention.Run)
+	s.life.Go("corrupt check", s.HashCheck.Run)
+	s.life.Go("compact hash check", s.HashCheck.RunCompactions)
+	s.life.Go("digests", s.HashCheck.RunDigests)
+	s.life.Go("reader", func() { s.repeatReads(s.cfg.Clock) })
+	s.life.Go("reads", s.readLoop)
+	s.life.Go("sweeper", s.sweepLoop)
+	s.life.Go("timeline", s.noteRevisions)
+}

@@ -1,0 +1,93 @@
+package sim
+
+import (
+	"strings"
+	"testing"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/testing/consistency"
+)
+
+// plant is a fault that is deliberately planted in the member or the simulation, and that the checks must
+// find.
+type plant string
+
+const (
+	nothing           plant = ""
+	disksThatLie      plant = "disks that lie about syncs"
+	readsWithoutRound plant = "reads without a read-index round"
+	leasesByTheWall   plant = "leases that count by the wall clock"
+	watchesWithGaps   plant = "watches with gaps"
+	proposalsTwice    plant = "proposals that arrive twice" // docs/develop/bugs.md, row 9
+	everybodyIsRoot   plant = "clients that are taken for root"
+)
+
+// disk returns the FS for the member.
+func (p plant) disk(fs vfs.FS) vfs.FS {
+	if p == disksThatLie {
+		return lyingFS{fs}
+	}
+	return fs
+}
+
+// lyingFS skips syncs of the raft log but reports that they succeeded.
+type lyingFS struct{ vfs.FS }
+
+func (f lyingFS) Create(name string) (vfs.File, error) {
+	file, err := f.FS.Create(name)
+	return lie(name, file), err
+}
+
+func (f lyingFS) OpenReadWrite(name string) (vfs.File, error) {
+	file, err := f.FS.OpenReadWrite(name)
+	return lie(name, file), err
+}
+
+func lie(name string, f vfs.File) vfs.File {
+	if f == nil || !inLog(name) {
+		return f
+	}
+	return lyingFile{f}
+}
+
+type lyingFile struct{ vfs.File }
+
+func (lyingFile) Sync() error     { return nil }
+func (lyingFile) SyncData() error { return nil }
+
+// TestPlantedFaultsAreFound checks that for each planted fault the checks report an expected problem in some
+// history.
+func TestPlantedFaultsAreFound(t *testing.T) {
+	skipIfShort(t)
+	for _, p := range []struct {
+		plant plant
+		only  []string
+		says  []string // one of these problems
+	}{
+		{disksThatLie, []string{"power cut of all"},
+			[]string{"not linearizable", "no operation did", "stale: ", "should be", "does not start", "stopped by itself"}},
+		{proposalsTwice, []string{"raft's messages lost, repeated, late"}, []string{"no operation did"}},
+		{readsWithoutRound, []string{"messages to one are lost", "isolation of one"}, []string{"stale: revision"}},
+		{leasesByTheWall, []string{"a wall clock jumps"}, []string{"keeps it until"}},
+		{watchesWithGaps, []string{"another leader"}, []string{"a gap, a repetition"}},
+		{everybodyIsRoot, []string{"clients without rights"}, []string{"answered although it had no rights"}},
+	} {
+		t.Run(string(p.plant), func(t *testing.T) {
+			for seed := uint64(1); seed <= 20; seed++ {
+				s := script{seed: seed, members: 3, steps: 6, planted: p.plant, only: p.only}
+				rec, _ := play(t, s)
+				said := strings.Join(consistency.Check(rec, "").Problems, "\n")
+				for _, text := range p.says {
+					if strings.Contains(said, text) {
+						t.Logf("seed %d: %.300s", seed, said)
+						return
+					}
+				}
+				if said != "" {
+					t.Logf("seed %d says something else: %.300s", seed, said)
+				}
+			}
+			t.Error("not found in 20 histories")
+		})
+	}
+}
