@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"keelson/test/harness"
 )
 
 // These tests start members with the exact settings that major etcd deployments use. Only addresses
@@ -50,15 +52,8 @@ func (s *site) start(flags, variables string) *process {
 	s.t.Helper()
 	cmd := exec.Command(etcdBinary(), strings.Fields(s.fill(flags))...)
 	cmd.Dir = s.dir
-	cmd.Env = append(cleanEnviron(), strings.Fields(s.fill(variables))...)
+	cmd.Env = append(harness.Environ(), strings.Fields(s.fill(variables))...)
 	p := startProcess(s.t, cmd)
-	s.t.Cleanup(func() {
-		_ = p.cmd.Process.Kill()
-		<-p.exited
-		if s.t.Failed() {
-			s.t.Logf("last lines of the log:\n%s", p.log.tail(20))
-		}
-	})
 	if _, ok := p.log.await(s.t, readyLine); !ok {
 		s.t.Fatalf("the member exited with %v before it was ready:\n%s", p.cmd.ProcessState, p.log.tail(20))
 	}
@@ -80,8 +75,8 @@ func (s *site) tryEtcdctl(addr string, args ...string) (string, error) {
 	if strings.HasPrefix(addr, "https://") {
 		all = append([]string{"--cacert=" + s.ca.caFile, "--cert=" + s.server.certFile, "--key=" + s.server.keyFile}, all...)
 	}
-	cmd := exec.CommandContext(testContext(s.t), filepath.Join(binDir, "etcdctl"), all...)
-	cmd.Env = cleanEnviron()
+	cmd := exec.CommandContext(testContext(s.t), filepath.Join(harness.BinDir(), "etcdctl"), all...)
+	cmd.Env = harness.Environ()
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
@@ -110,7 +105,7 @@ const kubeadmFlags = `--name=node-1 --feature-gates=InitialCorruptCheck=true
 func TestKubeadm(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	needTool(t, "./cmd/etcdctl")
+	harness.Program(t, "etcdctl")
 	first := newSite(t)
 	flags := kubeadmFlags + " --initial-cluster=node-1=https://$PEER"
 	p := first.start(flags, "")
@@ -156,19 +151,12 @@ func lineWith(text, part string) string {
 	return ""
 }
 
-func needTool(t *testing.T, pkg string) {
-	t.Helper()
-	if err := build(pkg); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // TestBitnami passes all settings as environment variables, as the Bitnami chart does. The environment
 // also has the chart's own variables and the ones that Kubernetes sets for services.
 func TestBitnami(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	needTool(t, "./cmd/etcdctl")
+	harness.Program(t, "etcdctl")
 	s := newSite(t)
 	_, clientPort, _ := net.SplitHostPort(s.client)
 	_, peerPort, _ := net.SplitHostPort(s.peer)
@@ -212,7 +200,7 @@ func TestBitnami(t *testing.T) {
 func TestKubespray(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	needTool(t, "./cmd/etcdctl")
+	harness.Program(t, "etcdctl")
 	s := newSite(t)
 	dir, err := os.MkdirTemp("", "keelson") // a socket's path must be short
 	if err != nil {
@@ -294,7 +282,7 @@ watch-progress-notify-interval: 5000000000
 func TestK3s(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	needTool(t, "./cmd/etcdctl")
+	harness.Program(t, "etcdctl")
 	s := newSite(t)
 	_, port, _ := net.SplitHostPort(freeAddr(t))
 	write := func(text string) {

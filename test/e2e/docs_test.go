@@ -15,6 +15,7 @@ import (
 	// These imports defeat the test cache for the other programs, as in main_test.go.
 	_ "keelson/internal/cli/etcdctl"
 	_ "keelson/internal/cli/etcdutl"
+	"keelson/test/harness"
 )
 
 // TestDocs runs the commands of all pages, from top to bottom, and compares their output with the
@@ -103,7 +104,7 @@ var (
 
 func typePage(t *testing.T, text string) {
 	s := &script{docSession: newDocSession(t), commands: map[string]string{}}
-	s.exports = append(s.exports, "PATH="+binDir+":"+os.Getenv("PATH"))
+	s.exports = append(s.exports, "PATH="+harness.BinDir()+":"+os.Getenv("PATH"))
 	if !strings.Contains(text, "etcd --name") {
 		s.serve(
 			s.translate(
@@ -128,10 +129,7 @@ func typePage(t *testing.T, text string) {
 			}
 			run := "python3 main.python"
 			if part[1] == "go" { // use the modules of this repository
-				run = "main"
-				if err := build(file); err != nil {
-					t.Fatal(err)
-				}
+				run = harness.BuildPackage(t, repoRoot, file)
 			}
 			printed = sh.enter(run)
 		default:
@@ -197,8 +195,8 @@ func (s *docSession) openShell() *shell {
 	s.t.Helper()
 	cmd := exec.Command("bash", "-o", "pipefail")
 	cmd.Dir, cmd.SysProcAttr = s.home, &syscall.SysProcAttr{Setpgid: true}
-	cmd.Env = append(cleanEnviron(), s.exports...)
-	sh := &shell{s: s, in: must(cmd.StdinPipe())(s.t), out: newLogTail()}
+	cmd.Env = append(harness.Environ(), s.exports...)
+	sh := &shell{s: s, in: must(cmd.StdinPipe())(s.t), out: &logTail{harness.NewLog()}}
 	cmd.Stdout, cmd.Stderr = sh.out, sh.out
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
@@ -275,18 +273,9 @@ type docSession struct {
 
 func newDocSession(t *testing.T) *docSession {
 	s := &docSession{t: t, home: t.TempDir(), ports: map[string]string{}, servers: map[string]*process{}}
-	if err := os.Symlink(binDir, filepath.Join(s.home, "bin")); err != nil {
+	if err := os.Symlink(harness.BinDir(), filepath.Join(s.home, "bin")); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		for name, p := range s.servers {
-			_ = p.cmd.Process.Kill()
-			<-p.exited
-			if t.Failed() {
-				t.Logf("last lines of %s:\n%s", name, p.log.tail(15))
-			}
-		}
-	})
 	return s
 }
 
@@ -320,7 +309,7 @@ func (s *docSession) kill(name string) {
 
 func (s *docSession) command(line string) *exec.Cmd {
 	cmd := exec.CommandContext(s.t.Context(), "bash", "-e", "-o", "pipefail", "-c", line)
-	cmd.Dir, cmd.SysProcAttr = s.home, dieWithParent()
-	cmd.Env = append(cleanEnviron(), s.exports...)
+	cmd.Dir, cmd.SysProcAttr = s.home, harness.DieWithParent()
+	cmd.Env = append(harness.Environ(), s.exports...)
 	return cmd
 }

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"keelson/test/harness"
 )
 
 // debianCtl runs Debian's etcdctl (3.4, package etcd-client), the oldest supported client, against one member.
@@ -43,8 +45,8 @@ func newDebianCtl(t *testing.T, m *member) debianCtl {
 
 func (c debianCtl) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(c.path, args...)
-	cmd.Env = append(cleanEnviron(), "ETCDCTL_API=3", "ETCDCTL_ENDPOINTS="+c.m.clientURL())
-	cmd.SysProcAttr = dieWithParent()
+	cmd.Env = append(harness.Environ(), "ETCDCTL_API=3", "ETCDCTL_ENDPOINTS="+c.m.clientURL())
+	cmd.SysProcAttr = harness.DieWithParent()
 	return cmd
 }
 

@@ -11,6 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"keelson/test/harness"
 )
 
 // awaitLine waits until the member has logged a line that contains the given text.
@@ -58,9 +60,7 @@ func backup(t *testing.T, value string) (file string) {
 func TestMembersWithOtherData(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	if err := build("./cmd/etcdutl"); err != nil {
-		t.Fatal(err)
-	}
+	harness.Program(t, "etcdutl")
 	right, wrong := backup(t, "right"), backup(t, "wrong")
 	members := make([]*member, 3)
 	var initial []string
@@ -74,7 +74,7 @@ func TestMembersWithOtherData(t *testing.T) {
 			file = wrong
 		}
 		cmd := exec.Command(
-			filepath.Join(binDir, "etcdutl"),
+			filepath.Join(harness.BinDir(), "etcdutl"),
 			"snapshot",
 			"restore",
 			file,

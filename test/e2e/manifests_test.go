@@ -12,6 +12,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"sigs.k8s.io/yaml"
+
+	"keelson/test/harness"
 )
 
 // commandIn returns the container's command from the manifest's object of the given kind.
@@ -57,15 +59,10 @@ func startCommand(t *testing.T, command []string, replace ...string) *process {
 	}
 	cmd := exec.Command(etcdBinary(), args...)
 	cmd.Env = append(
-		cleanEnviron(),
+		harness.Environ(),
 		"ETCD_PORT_2379_TCP=tcp://10.0.0.1:2379",
 	) // Kubernetes sets such variables for services
-	p := startProcess(t, cmd)
-	t.Cleanup(func() {
-		p.cmd.Process.Kill()
-		<-p.exited
-	})
-	return p
+	return startProcess(t, cmd)
 }
 
 // healthy checks the HTTP endpoints that the manifests' probes use.

@@ -7,10 +7,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -20,14 +17,13 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"keelson/internal/testing/ports"
+	"keelson/test/harness"
 )
 
 const (
 	// patience is the timeout for every wait. It should expire only if something hangs.
-	patience = 60 * time.Second
-	// readyLine is logged when a member serves and handles signals.
-	readyLine = `"successfully notified init daemon"`
+	patience  = harness.Timeout
+	readyLine = harness.ReadyLine
 )
 
 // member is a data directory and the process that serves it.
@@ -40,30 +36,8 @@ type member struct {
 	env        []string
 	wrap       []string // wrapper command, which gets the server's command line as its arguments
 
+	base *harness.Member // runs the process; launch copies the fields above into it
 	*process
-}
-
-// process is one run of a member, from startup to exit.
-type process struct {
-	cmd    *exec.Cmd
-	log    *logTail
-	exited chan struct{} // closed when cmd.ProcessState is set
-}
-
-// startProcess starts a program and collects its output. The program is killed when the test process exits.
-func startProcess(t testing.TB, cmd *exec.Cmd) *process {
-	t.Helper()
-	p := &process{cmd: cmd, log: newLogTail(), exited: make(chan struct{})}
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = p.log, p.log, dieWithParent()
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	go func() {
-		_ = cmd.Wait() // ProcessState has the result
-		p.log.end()
-		close(p.exited)
-	}()
-	return p
 }
 
 // startMember starts a new member with additional flags and waits until it serves. The member is killed
@@ -83,17 +57,8 @@ func startMemberIn(t testing.TB, dir string, args ...string) *member {
 // newMember returns a member that is not started.
 func newMember(t testing.TB, dir string, args ...string) *member {
 	t.Helper()
-	m := &member{t: t, dir: dir, clientAddr: freeAddr(t), peerAddr: freeAddr(t), args: args}
-	t.Cleanup(func() {
-		if m.process == nil {
-			return
-		}
-		m.kill()
-		if t.Failed() {
-			t.Logf("last lines of the member's log:\n%s", m.log.tail(40))
-		}
-	})
-	return m
+	base := harness.NewMember(t, "default")
+	return &member{t: t, dir: dir, clientAddr: base.ClientAddr, peerAddr: base.PeerAddr, args: args, base: base}
 }
 
 func (m *member) clientURL() string { return "http://" + m.clientAddr }
@@ -110,62 +75,30 @@ func (m *member) start() {
 // launch starts the process and returns at once.
 func (m *member) launch() {
 	m.t.Helper()
-	args := append([]string{
-		"--data-dir=" + m.dir,
-		"--listen-client-urls=" + m.clientURL(), "--advertise-client-urls=" + m.clientURL(),
-		"--listen-peer-urls=http://" + m.peerAddr, "--initial-advertise-peer-urls=http://" + m.peerAddr,
-		"--initial-cluster=default=http://" + m.peerAddr,
-	}, m.args...)
-	argv := append(append(m.wrap, etcdBinary()), args...)
-	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Env = append(cleanEnviron(), m.env...)
-	m.process = startProcess(m.t, cmd)
-}
-
-// cleanEnviron returns the environment without the variables that configure a server and the clients.
-func cleanEnviron() []string {
-	var env []string
-	for _, v := range os.Environ() {
-		if !strings.HasPrefix(v, "ETCD") && !strings.HasPrefix(v, "KEELSON_") {
-			env = append(env, v)
-		}
-	}
-	return env
+	m.base.Dir, m.base.ClientAddr, m.base.PeerAddr = m.dir, m.clientAddr, m.peerAddr
+	m.base.Flags, m.base.Env, m.base.Wrapper = m.args, m.env, m.wrap
+	m.base.Launch()
+	m.process = wrapProcess(m.base.Process)
 }
 
 // awaitReady waits until the member serves. It returns false if the member has exited.
 func (m *member) awaitReady() bool {
 	m.t.Helper()
-	_, ok := m.log.await(m.t, readyLine)
-	return ok
+	return m.base.AwaitReady()
 }
 
 // kill kills the process, if it is running.
-func (m *member) kill() {
-	_ = m.cmd.Process.Kill()
-	<-m.exited
-}
+func (m *member) kill() { m.base.Kill() }
 
 // terminate sends SIGTERM, waits for the process to exit, and checks that the signal terminated it.
 func (m *member) terminate() {
 	m.t.Helper()
-	if err := m.cmd.Process.Signal(syscall.SIGTERM); err != nil {
-		m.t.Fatal(err)
-	}
-	m.awaitExit()
-	status, ok := m.cmd.ProcessState.Sys().(syscall.WaitStatus)
-	if !ok || !status.Signaled() || status.Signal() != syscall.SIGTERM {
-		m.t.Errorf("after SIGTERM the process ended with %v, want killed by that signal", m.cmd.ProcessState)
-	}
+	m.base.Stop()
 }
 
 func (m *member) awaitExit() {
 	m.t.Helper()
-	select {
-	case <-m.exited:
-	case <-time.After(patience):
-		m.t.Fatalf("the process still runs:\n%s", m.log.tail(20))
-	}
+	m.base.Wait(m.t)
 }
 
 // restart stops the process gracefully and starts it again.
@@ -253,7 +186,7 @@ func eventually(t testing.TB, what string, ok func() bool) {
 }
 
 // freeAddr returns an address that is reserved until the end of the test.
-func freeAddr(t testing.TB) string { return ports.Address(t) }
+func freeAddr(t testing.TB) string { return harness.FreeAddr(t) }
 
 // seeded returns a random source. KEELSON_SEED sets its seed.
 func seeded(t testing.TB) *rand.Rand {

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"keelson/test/harness"
 )
 
 // ended describes a process that has exited.
@@ -30,7 +32,7 @@ func runEtcd(t *testing.T, env []string, args ...string) ended {
 	ctx := testContext(t)
 	cmd := exec.CommandContext(ctx, etcdBinary(), args...)
 	cmd.Dir = t.TempDir()
-	cmd.Env = append(cleanEnviron(), env...)
+	cmd.Env = append(harness.Environ(), env...)
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err := cmd.Run()

@@ -9,6 +9,7 @@ import (
 
 	// This import defeats the test cache for the third binary, as in main_test.go.
 	_ "keelson/internal/cli/etcdutl"
+	"keelson/test/harness"
 )
 
 // TestOperatorsDay performs an operator's usual tasks on a cluster, from bootstrap to failure
@@ -64,9 +65,6 @@ func TestDivergence(t *testing.T) {
 // buildTools builds etcdctl and etcdutl.
 func buildTools(t *testing.T) {
 	t.Helper()
-	for _, pkg := range []string{"./cmd/etcdctl", "./cmd/etcdutl"} {
-		if err := build(pkg); err != nil {
-			t.Fatal(err)
-		}
-	}
+	harness.Program(t, "etcdctl")
+	harness.Program(t, "etcdutl")
 }

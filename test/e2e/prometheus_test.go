@@ -56,15 +56,7 @@ func TestPrometheus(t *testing.T) {
 		"--storage.tsdb.path="+dir+"/data",
 		"--web.listen-address="+addr,
 	)
-	log := newLogTail()
-	server.Stdout, server.Stderr, server.SysProcAttr = log, log, dieWithParent()
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = server.Process.Kill()
-		_ = server.Wait()
-	})
+	startProcess(t, server)
 	ask := func(path string, resp any) bool {
 		r, err := http.Get("http://" + addr + path)
 		if err != nil {

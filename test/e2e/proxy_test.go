@@ -19,6 +19,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	"keelson/test/harness"
 )
 
 // startProxy starts `etcd gateway` or `etcd grpc-proxy` on an address and waits
@@ -38,15 +40,8 @@ func startLoggedProxy(t *testing.T, args ...string) (addr string, log *logTail) 
 		args = append(args, "--advertise-client-url="+addr)
 	}
 	cmd := exec.Command(etcdBinary(), args...)
-	cmd.Env = cleanEnviron()
+	cmd.Env = harness.Environ()
 	p := startProcess(t, cmd)
-	t.Cleanup(func() {
-		_ = p.cmd.Process.Kill()
-		<-p.exited
-		if t.Failed() {
-			t.Logf("last lines of the proxy's log:\n%s", p.log.tail(20))
-		}
-	})
 	if _, ok := p.log.await(t, readyLine); !ok {
 		t.Fatalf("%v did not start: %v\n%s", args, p.cmd.ProcessState, p.log.tail(20))
 	}

@@ -20,6 +20,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"keelson/test/harness"
 )
 
 // script runs a file of testdata, with the commands of an operator and their expected results. Each
@@ -73,7 +75,7 @@ func playScript(t *testing.T, name string, variables ...string) {
 			s.writer.halt()
 		}
 	})
-	s.exports = append(s.exports, "PATH="+binDir+":"+os.Getenv("PATH"))
+	s.exports = append(s.exports, "PATH="+harness.BinDir()+":"+os.Getenv("PATH"))
 	joined := ""
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
@@ -183,7 +185,7 @@ func (s *script) server(where, verb, rest string) {
 			s.t.Fatalf("%s: the server exited without logging %q\n%s", where, text, p.log.tail(20))
 		}
 	case "nolog":
-		if line, found := findLine([]byte(p.log.all()), text); found {
+		if line, found := p.log.Find(text); found {
 			s.t.Fatalf("%s: the log has the unwanted line %s", where, line)
 		}
 	}

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"keelson/test/harness"
 )
 
 // TestServerErrors runs the server with invalid settings. It compares the exit code and the error with
@@ -24,7 +26,7 @@ func TestServerErrors(t *testing.T) {
 	s := newDocSession(t)
 	taken := must(net.Listen("tcp", "127.0.0.1:0"))(t)
 	t.Cleanup(func() { taken.Close() })
-	s.exports = append(s.exports, "PATH="+binDir+":"+os.Getenv("PATH"), "TAKEN="+taken.Addr().String(), "NO_PROXY=*")
+	s.exports = append(s.exports, "PATH="+harness.BinDir()+":"+os.Getenv("PATH"), "TAKEN="+taken.Addr().String(), "NO_PROXY=*")
 	text := string(must(os.ReadFile(filepath.Join("testdata", "server-errors.txt")))(t))
 	// Each command gets two free ports.
 	ports := "--listen-peer-urls=http://127.0.0.1:1 --initial-advertise-peer-urls=http://127.0.0.1:1 " +

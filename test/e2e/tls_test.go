@@ -13,6 +13,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"keelson/test/harness"
 )
 
 // secureMember is one member of a TLS cluster.
@@ -50,16 +52,8 @@ func launchSecure(t *testing.T, m *secureMember, dir, initial string, extra ...s
 		"--listen-peer-urls=https://" + m.peerAddr, "--initial-advertise-peer-urls=https://" + m.peerAddr,
 	}, extra...)
 	cmd := exec.Command(etcdBinary(), args...)
-	cmd.Env = cleanEnviron()
-	p := startProcess(t, cmd)
-	m.process = p
-	t.Cleanup(func() {
-		_ = p.cmd.Process.Kill()
-		<-p.exited
-		if t.Failed() {
-			t.Logf("last lines of %s:\n%s", m.name, p.log.tail(20))
-		}
-	})
+	cmd.Env = harness.Environ()
+	m.process = startProcess(t, cmd)
 }
 
 func secureClient(t *testing.T, m *secureMember, c *tls.Config) *clientv3.Client {
@@ -150,7 +144,7 @@ func TestTLSCluster(t *testing.T) {
 		// Pass all flags explicitly, because the helper sets an environment variable for the certificates.
 		run := func(args ...string) string {
 			cmd := exec.Command(c.path, append(flags, args...)...)
-			cmd.Env = append(cleanEnviron(), "ETCDCTL_API=3")
+			cmd.Env = append(harness.Environ(), "ETCDCTL_API=3")
 			out, err := cmd.CombinedOutput()
 			if err != nil {
 				t.Fatalf("%v: %v\n%s", args, err, out)

@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 	"unicode"
@@ -18,18 +17,15 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/test/harness"
 )
 
 // allSlow is a flag that makes every request count as slow.
 const allSlow = "--warning-unary-request-duration=1ns"
 
-var buildEtcdctl = sync.OnceValue(func() error { return build("./cmd/etcdctl") })
-
 // withEtcdctl builds etcdctl, then runs the test in parallel with others.
 func withEtcdctl(t *testing.T) {
-	if err := buildEtcdctl(); err != nil {
-		t.Fatal(err)
-	}
+	harness.Program(t, "etcdctl")
 	t.Parallel()
 }
 
@@ -38,8 +34,8 @@ func withEtcdctl(t *testing.T) {
 func (m *member) inspect(command, want string) string {
 	m.t.Helper()
 	args := append(strings.Fields(command), "--endpoints="+m.clientAddr, "--command-timeout=1m", "--dial-timeout=1m")
-	cmd := exec.Command(filepath.Join(binDir, "etcdctl"), args...)
-	cmd.Env = cleanEnviron()
+	cmd := exec.Command(filepath.Join(harness.BinDir(), "etcdctl"), args...)
+	cmd.Env = harness.Environ()
 	out, err := cmd.CombinedOutput()
 	text := string(out)
 	control := strings.ContainsFunc(text, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) })
