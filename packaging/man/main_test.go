@@ -8,22 +8,24 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"keelson/test/harness"
 )
 
 // columns is the maximum width of help output, chosen to fit a standard terminal.
 const columns = 80
+
+func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
 // TestPages makes the pages from freshly built programs, and checks their help.
 func TestPages(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
 	}
-	bin, out := t.TempDir(), t.TempDir()
-	cmd := exec.Command("go", "build", "-trimpath", "-o", bin+string(filepath.Separator), "../../cmd/...")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if text, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%s failed: %v\n%s", cmd, err, text)
+	for _, name := range []string{"etcd", "etcdctl", "etcdutl"} {
+		harness.Program(t, name)
 	}
+	bin, out := harness.BinDir(), t.TempDir()
 	if err := run(bin, out); err != nil {
 		t.Fatal(err)
 	}

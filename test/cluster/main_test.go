@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"testing"
 	"time"
@@ -14,6 +13,7 @@ import (
 	// The server binary is built from the package below. Importing it makes `go test` rerun the tests after
 	// the package changes, instead of using a cached result.
 	_ "keelson/internal/app"
+	"keelson/test/harness"
 )
 
 // serverBinary is the path of the server under test. TestMain sets it once.
@@ -55,32 +55,15 @@ func runTests(m *testing.M) int {
 			return refuse(err)
 		}
 	} else if !testing.Short() { // the short tests start no members
-		dir, err := os.MkdirTemp("", "keelson-cluster-bin-")
-		if err != nil {
+		if serverBinary, err = harness.Build("etcd"); err != nil {
 			return refuse(err)
 		}
-		defer os.RemoveAll(dir)
-		if err := build(dir); err != nil {
-			return refuse(err)
-		}
-		serverBinary = filepath.Join(dir, "etcd")
 	}
 	// Running three clusters at the same time takes two cores.
 	if err := flag.Set("test.parallel", "3"); err != nil {
 		return refuse(err)
 	}
-	return m.Run()
-}
-
-// build builds the server in the same way as the Makefile.
-func build(dir string) error {
-	cmd := exec.Command("go", "build", "-trimpath", "-o", dir+string(filepath.Separator), "./cmd/etcd")
-	cmd.Dir = "../.."
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("go build: %w\n%s", err, out)
-	}
-	return nil
+	return harness.Main(m)
 }
 
 // number returns an environment variable as a number, or a default.

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+
+	"keelson/test/harness"
 )
 
 // member is one server of a cluster, with its addresses, data and process.
@@ -24,15 +26,9 @@ type member struct {
 	life atomic.Int64
 
 	mu      sync.Mutex
-	proc    *process
+	proc    *harness.Process
 	paused  bool
 	removed bool // whether the member was removed from the cluster
-}
-
-// process is one run of a member, from startup to exit.
-type process struct {
-	cmd    *exec.Cmd
-	exited chan struct{} // closed when cmd.ProcessState is set
 }
 
 func (m *member) clientURL() string { return "http://" + m.at.clientAddr }
@@ -85,18 +81,13 @@ func (m *member) start(n network) error {
 		return err
 	}
 	defer log.Close()
-	p := &process{cmd: exec.Command(m.binary, "--config-file="+m.configFile()), exited: make(chan struct{})}
-	p.cmd.Env = cleanEnviron()
-	p.cmd.Stdout, p.cmd.Stderr = log, log
-	p.cmd.SysProcAttr = dieWithParent()
+	cmd := exec.Command(m.binary, "--config-file="+m.configFile())
+	cmd.Env, cmd.Stdout, cmd.Stderr = harness.Environ(), log, log
 	m.life.Add(1)
-	if err := n.start(m.number, p.cmd); err != nil {
-		return fmt.Errorf("start of %s: %w", m.name, err)
+	p, err := harness.Spawn(cmd, func(cmd *exec.Cmd) error { return n.start(m.number, cmd) })
+	if err != nil {
+		return fmt.Errorf("starting %s: %w", m.name, err)
 	}
-	go func() {
-		_ = p.cmd.Wait() // ProcessState has the result
-		close(p.exited)
-	}()
 	m.proc, m.paused = p, false
 	return nil
 }
@@ -121,27 +112,14 @@ func (m *member) setBinary(binary string) {
 	m.binary = binary
 }
 
-// cleanEnviron returns the environment without the variables that configure a server.
-func cleanEnviron() []string {
-	var env []string
-	for _, v := range os.Environ() {
-		if !strings.HasPrefix(v, "ETCD") && !strings.HasPrefix(v, "KEELSON_") {
-			env = append(env, v)
-		}
-	}
-	return env
-}
-
 // kill kills the process and waits for it to exit.
 func (m *member) kill() {
 	m.mu.Lock()
 	p := m.proc
 	m.mu.Unlock()
-	if p == nil {
-		return
+	if p != nil {
+		p.Kill()
 	}
-	_ = p.cmd.Process.Kill() // it may have exited
-	<-p.exited
 }
 
 // terminate sends SIGTERM.
@@ -163,7 +141,7 @@ func (m *member) signal(s syscall.Signal) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.runningLocked() {
-		_ = m.proc.cmd.Process.Signal(s) // it may have exited
+		_ = m.proc.Cmd.Process.Signal(s) // it may have exited
 	}
 }
 
@@ -174,26 +152,16 @@ func (m *member) exitState() *os.ProcessState {
 	if m.proc == nil || m.runningLocked() {
 		return nil
 	}
-	return m.proc.cmd.ProcessState
+	return m.proc.Cmd.ProcessState
 }
 
-func (m *member) runningLocked() bool {
-	if m.proc == nil {
-		return false
-	}
-	select {
-	case <-m.proc.exited:
-		return false
-	default:
-		return true
-	}
-}
+func (m *member) runningLocked() bool { return m.proc != nil && m.proc.Running() }
 
 // ended returns a channel that is closed when the current process exits.
 func (m *member) ended() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.proc.exited
+	return m.proc.Exited
 }
 
 func (m *member) isRemoved() bool {

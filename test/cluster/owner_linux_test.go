@@ -8,16 +8,9 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
-
-// dieWithParent makes the kernel kill the child when the thread that started it ends, at the latest
-// at the end of the test process.
-func dieWithParent() *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-}
 
 // socketOwner finds the process that owns the socket with the given addresses, and returns its key in procs.
 func socketOwner(local, remote string, procs map[int]int) (int, error) {

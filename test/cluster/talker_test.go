@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -14,6 +13,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"keelson/test/harness"
 )
 
 // A talker is a child process of this test binary that stands in for a member in network tests. The
@@ -112,23 +113,18 @@ func startTalker(t *testing.T, n network, i int) *talker {
 	}
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), talkerVariable+"="+at.peerListen+" "+at.clientAddr)
-	cmd.SysProcAttr = dieWithParent()
-	var said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &said, &said
-	if err := n.start(i, cmd); err != nil {
+	p, err := harness.Spawn(cmd, func(cmd *exec.Cmd) error { return n.start(i, cmd) })
+	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
+	t.Cleanup(p.Kill)
 	w := &talker{t: t, at: at}
 	c := &cluster{}
 	if err := c.eventually(func(ctx context.Context) (err error) {
 		w.conn, err = n.dial(ctx, at.clientAddr)
 		return err
 	}); err != nil {
-		t.Fatalf("connecting to the member: %v; output: %s", err, &said)
+		t.Fatalf("connecting to the member: %v; output: %s", err, p.Log)
 	}
 	t.Cleanup(func() { w.conn.Close() })
 	w.lines = bufio.NewReader(w.conn)

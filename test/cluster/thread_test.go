@@ -4,7 +4,7 @@ import "runtime"
 
 // A thread is an OS thread that runs functions sequentially. It starts a network's members and lives
 // as long as the network, because the kernel kills a member when the thread that started it exits
-// (see dieWithParent). Any other thread may be terminated by the Go runtime, for example when a
+// (see harness.DieWithParent). Any other thread may be terminated by the Go runtime, for example when a
 // goroutine returns while locked to it.
 type thread struct{ work chan func() }
 

@@ -17,7 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/frontend/console"
-	"keelson/internal/testing/ports"
+	"keelson/test/harness"
 )
 
 // visitor sends the requests that a console page would send, without using a browser.
@@ -203,7 +203,7 @@ func TestCertificates(t *testing.T) {
 	m.enableAuth()
 	v.expect("overview", `{}`, 401)
 	stranger.expect("login", `{"user":"root","password":"pw"}`, 401)
-	if out, err := command(
+	if out, err := harness.Command(
 		t,
 		"etcdctl",
 		append([]string{"console", "--at", m.console}, m.ctlFlags...)...).CombinedOutput(); err == nil {
@@ -216,15 +216,15 @@ func TestCertificates(t *testing.T) {
 }
 
 func TestUnprotectedConsoleIsRejected(t *testing.T) {
-	address := ports.Address(t)
-	everywhere := "http://" + strings.Replace(ports.Address(t), "127.0.0.1", "0.0.0.0", 1)
+	address := harness.FreeAddr(t)
+	everywhere := "http://" + strings.Replace(harness.FreeAddr(t), "127.0.0.1", "0.0.0.0", 1)
 	for _, c := range []struct{ scheme, console, want string }{
 		{"http", everywhere, "can be reached from outside"},
 		{"https", everywhere, "would send in plaintext"},
 		{"http", "https://" + address, "needs --cert-file"},
 	} {
 		client := c.scheme + "://" + address
-		out, err := command(
+		out, err := harness.Command(
 			t,
 			"etcd",
 			"--data-dir",

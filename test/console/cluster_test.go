@@ -20,39 +20,17 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/testing/k8sdata"
-	"keelson/internal/testing/ports"
 
 	// The programs are built from these packages. The imports make `go test` notice changes there.
 	_ "keelson/internal/app"
 	_ "keelson/internal/cli/etcdctl"
+	"keelson/test/harness"
 )
 
 // patience is how long a test waits for something that must happen.
 const patience = 2 * time.Minute
 
-var binDir string
-
-func TestMain(m *testing.M) {
-	var err error
-	if binDir, err = os.MkdirTemp("", "keelson-console-"); err != nil {
-		panic(err)
-	}
-	defer os.RemoveAll(binDir)
-	build := exec.Command(
-		"go",
-		"build",
-		"-trimpath",
-		"-ldflags=-s -w",
-		"-o",
-		binDir+string(filepath.Separator),
-		"./cmd/...",
-	)
-	build.Dir, build.Env = "../..", append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		panic(fmt.Sprintf("%v\n%s", err, out))
-	}
-	m.Run()
-}
+func TestMain(m *testing.M) { os.Exit(harness.Main(m, "etcd", "etcdctl", "etcdutl")) }
 
 func check(t testing.TB, err error) {
 	t.Helper()
@@ -86,27 +64,6 @@ func eventually(t testing.TB, try func(context.Context) error) {
 	}
 }
 
-// command returns a command for the program, which is either a name in binDir or a path. The process is
-// stopped when the test ends.
-func command(t testing.TB, program string, args ...string) *exec.Cmd {
-	if !filepath.IsAbs(program) {
-		program = filepath.Join(binDir, program)
-	}
-	cmd := exec.CommandContext(t.Context(), program, args...)
-	cmd.SysProcAttr = dieWithParent()
-	t.Cleanup(func() { _ = cmd.Wait() })
-	return cmd
-}
-
-func run(t testing.TB, program string, args ...string) string {
-	t.Helper()
-	out, err := command(t, program, args...).CombinedOutput()
-	if err != nil {
-		t.Fatalf("%s %q: %v\n%s", program, args, err, out)
-	}
-	return string(out)
-}
-
 type settings = map[string]any
 
 // plan describes a cluster. The zero value is one empty member with a console.
@@ -124,39 +81,27 @@ type member struct {
 	t                testing.TB
 	url, console     string
 	ctlFlags         []string
-	process          *exec.Cmd
+	process          *harness.Process
 }
 
 func startCluster(t testing.TB, p plan) []*member {
 	dir, members := t.TempDir(), make([]*member, cmp.Or(p.members, 1))
 	var peers []string
 	for i := range members {
-		peers = append(peers, fmt.Sprintf("m%d=http://%s", i+1, ports.Address(t)))
+		peers = append(peers, fmt.Sprintf("m%d=http://%s", i+1, harness.FreeAddr(t)))
 	}
 	snapshot, all, scheme := filepath.Join(dir, "k8s.db"), strings.Join(peers, ","), cmp.Or(p.scheme, "http")+"://"
 	if p.kubernetes {
 		check(t, os.WriteFile(snapshot, must(io.ReadAll(k8sdata.Snapshot(t)))(t), 0o600))
 	}
+	commands := make([]*exec.Cmd, len(members))
 	for i := range members {
 		name, peer, _ := strings.Cut(peers[i], "=")
-		m, data := &member{t: t, url: scheme + ports.Address(t), console: scheme + ports.Address(t)}, filepath.Join(dir, name)
+		m, data := &member{t: t, url: scheme + harness.FreeAddr(t), console: scheme + harness.FreeAddr(t)}, filepath.Join(dir, name)
 		m.ctlFlags = append([]string{"--endpoints", m.url, "--command-timeout=1m", "--dial-timeout=1m"}, p.ctl...)
 		if p.kubernetes {
-			run(
-				t,
-				"etcdutl",
-				"snapshot",
-				"restore",
-				snapshot,
-				"--name",
-				name,
-				"--data-dir",
-				data,
-				"--initial-cluster",
-				all,
-				"--initial-advertise-peer-urls",
-				peer,
-			)
+			harness.Run(t, "etcdutl", "snapshot", "restore", snapshot, "--name", name, "--data-dir", data,
+				"--initial-cluster", all, "--initial-advertise-peer-urls", peer)
 		}
 		s := settings{
 			"name":                        name,
@@ -174,21 +119,14 @@ func startCluster(t testing.TB, p plan) []*member {
 		}
 		maps.Copy(s, p.settings)
 		check(t, os.WriteFile(data+".json", must(json.Marshal(s))(t), 0o600))
-		var log strings.Builder
-		t.Cleanup(func() {
-			if t.Failed() {
-				t.Logf("end of the log of %s:\n%s", name, log.String()[max(log.Len()-2000, 0):])
-			}
-		})
-		m.process = command(t, cmp.Or(p.program, "etcd"), "--config-file", data+".json")
-		m.process.Stderr, members[i] = &log, m
+		members[i], commands[i] = m, harness.Command(t, cmp.Or(p.program, "etcd"), "--config-file", data+".json")
 	}
-	for _, m := range members {
-		check(t, m.process.Start())
+	for i, m := range members {
+		m.process = harness.Start(t, commands[i])
 	}
 	for _, m := range members {
 		eventually(t, func(context.Context) error {
-			return command(t, "etcdctl", append([]string{"get", "x"}, m.ctlFlags...)...).Run()
+			return harness.Command(t, "etcdctl", append([]string{"get", "x"}, m.ctlFlags...)...).Run()
 		})
 		if p.scheme == "" {
 			m.Client = must(clientv3.New(clientv3.Config{Endpoints: []string{m.url}, Logger: zap.NewNop()}))(t)
@@ -198,16 +136,13 @@ func startCluster(t testing.TB, p plan) []*member {
 	return members
 }
 
-func (m *member) kill() {
-	check(m.t, m.process.Process.Kill())
-	_ = m.process.Wait()
-}
+func (m *member) kill() { m.process.Kill() }
 
 // ctl runs the given etcdctl command lines and returns the output of the last command.
 func (m *member) ctl(lines ...string) (out string) {
 	m.t.Helper()
 	for _, line := range lines {
-		out = run(m.t, "etcdctl", append(strings.Fields(line), m.ctlFlags...)...)
+		out = harness.Run(m.t, "etcdctl", append(strings.Fields(line), m.ctlFlags...)...)
 	}
 	return out
 }
@@ -235,9 +170,10 @@ var linkPattern = regexp.MustCompile(`https?://\S+#c=\S+`)
 
 // ctlConsole starts `etcdctl console`, and returns its link.
 func (m *member) ctlConsole(flags ...string) string {
-	cmd := command(m.t, "etcdctl", append(append([]string{"console"}, flags...), m.ctlFlags...)...)
+	cmd := harness.Command(m.t, "etcdctl", append(append([]string{"console"}, flags...), m.ctlFlags...)...)
 	out := must(cmd.StdoutPipe())(m.t)
 	cmd.Stderr = os.Stderr
 	check(m.t, cmd.Start())
+	m.t.Cleanup(func() { _ = cmd.Wait() })
 	return linkPattern.FindString(must(bufio.NewReader(out).ReadString('\n'))(m.t))
 }

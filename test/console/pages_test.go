@@ -12,13 +12,15 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"keelson/test/harness"
 )
 
 // TestKubernetes opens every page on the data of a real control plane.
 func TestKubernetes(t *testing.T) {
 	dir := t.TempDir()
 	key, limits := filepath.Join(dir, "key"), filepath.Join(dir, "limits.yaml")
-	check(t, os.WriteFile(key, must(command(t, "etcdutl", "encryption", "keygen").Output())(t), 0o600))
+	check(t, os.WriteFile(key, must(harness.Command(t, "etcdutl", "encryption", "keygen").Output())(t), 0o600))
 	check(t, os.WriteFile(limits, []byte("limits: [{name: batch-jobs, match: {prefix: /jobs/}, requests: 500/s}]"), 0o600))
 	m := startCluster(
 		t,

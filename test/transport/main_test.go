@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"google.golang.org/grpc/grpclog"
+
+	"keelson/test/harness"
 )
 
 // These environment variables configure child processes of the test binary.
@@ -19,7 +21,7 @@ func TestMain(m *testing.M) {
 	switch role := os.Getenv(roleVariable); role {
 	case "":
 		grpclog.SetLoggerV2(fatalPanics{})
-		os.Exit(runTests(m))
+		os.Exit(harness.Main(m))
 	case "server":
 		exit(serveUntilTold())
 	case "h2spec":
@@ -29,18 +31,6 @@ func TestMain(m *testing.M) {
 	default:
 		exit(fmt.Errorf("unknown role %q", role))
 	}
-}
-
-// builtDir is the directory of programs that the tests build.
-var builtDir string
-
-func runTests(m *testing.M) int {
-	var err error
-	if builtDir, err = os.MkdirTemp("", "keelson-transport-"); err != nil {
-		exit(err)
-	}
-	defer os.RemoveAll(builtDir)
-	return m.Run()
 }
 
 func exit(err error) {

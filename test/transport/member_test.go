@@ -10,13 +10,11 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
-	"keelson/internal/testing/ports"
+	"keelson/test/harness"
 )
 
 // etcdVariable is the environment variable that names an etcd 3.7 binary to compare with.
@@ -31,36 +29,23 @@ type member struct {
 	binary        string
 	config        string // file
 	peer, metrics string // addresses
-	ended         chan struct{}
+	process       *harness.Process
+	ended         chan struct{}           // closed when the process has exited and the guard method has returned
 	files         int                     // limit of file descriptors, if not 0
 	last          atomic.Pointer[measure] // most recent measurement taken by the guard method
 	excessive     bool                    // killed for using too much memory; read only after the process has ended
 	anonymous     atomic.Int64            // highest measure.Anonymous since resetPeak
 }
 
-// buildKeelson builds Keelson's server into builtDir, once.
-var buildKeelson = sync.OnceValues(func() (string, error) {
-	binary := filepath.Join(builtDir, "etcd")
-	build := exec.Command("go", "build", "-o", binary, "./cmd/etcd")
-	build.Dir = filepath.Join("..", "..")
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build ./cmd/etcd: %w\n%s", err, out)
-	}
-	return binary, nil
-})
-
 // startMember starts a member with an empty data directory. It is killed at the end of the test.
 func startMember(t testing.TB, engine string, files int) *member {
 	t.Helper()
 	binary := os.Getenv(etcdVariable)
 	if engine == keelson {
-		var err error
-		if binary, err = buildKeelson(); err != nil {
-			t.Fatal(err)
-		}
+		binary = harness.Program(t, "etcd")
 	}
 	m := &member{server: &server{engine: engine}, binary: binary, files: files}
-	m.Plain, m.peer, m.metrics = ports.Address(t), ports.Address(t), ports.Address(t)
+	m.Plain, m.peer, m.metrics = harness.FreeAddr(t), harness.FreeAddr(t), harness.FreeAddr(t)
 	dir := t.TempDir()
 	m.config = filepath.Join(dir, "config.json")
 	config, err := json.Marshal(map[string]any{
@@ -82,10 +67,10 @@ func startMember(t testing.TB, engine string, files int) *member {
 	if err := os.WriteFile(m.config, config, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(m.kill)
 	if err := m.start(); err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(m.kill)
 	return m
 }
 
@@ -98,27 +83,24 @@ func (m *member) start() error {
 	}
 	m.cmd = exec.Command("sh", "-c", limit+`exec "$0" "$@"`, m.binary, "--config-file="+m.config)
 	m.cmd.Stderr = m.said
-	m.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := m.cmd.Start(); err != nil {
+	var err error
+	if m.process, err = harness.Spawn(m.cmd, (*exec.Cmd).Start); err != nil {
 		return err
 	}
 	go func() {
 		defer close(m.ended)
-		over := make(chan struct{})
-		go m.guard(over)
-		m.cmd.Wait()
-		close(over)
+		m.guard()
 	}()
 	return nil
 }
 
 // guard measures the process until it has ended. It kills the process if it uses too much memory.
-func (m *member) guard(over chan struct{}) {
+func (m *member) guard() {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		select {
-		case <-over:
+		case <-m.process.Exited:
 			return
 		case <-tick.C:
 			u, err := m.usage()
@@ -138,7 +120,7 @@ func (m *member) guard(over chan struct{}) {
 }
 
 func (m *member) kill() {
-	m.cmd.Process.Kill()
+	m.process.Kill()
 	<-m.ended
 }
 
