@@ -13,6 +13,9 @@ const KeelsonVersion = "0.1.0"
 // VersionHeader carries KeelsonVersion in /version responses and in the trailers of the Status RPC.
 const VersionHeader = "X-Keelson-Version"
 
+// StorageProblemHeader is present in a /readyz response only if the storage check failed. It holds the reason.
+const StorageProblemHeader = "X-Keelson-Storage-Problem"
+
 // These trailers of a Status response list the member's problems. Each has one value per problem, in
 // the same order.
 const (

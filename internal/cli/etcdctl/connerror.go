@@ -1,6 +1,7 @@
 package etcdctl
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -9,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"strings"
@@ -18,6 +20,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"keelson/internal/config"
 )
 
 // When a call never reaches a server, gRPC reports only that the deadline was exceeded. To find the real
@@ -125,10 +129,12 @@ func (c *ctl) storageCause(ctx context.Context, settings *tls.Config, endpoint s
 	if err != nil {
 		return ""
 	}
-	page, _ := io.ReadAll(io.LimitReader(conn, 4<<10)) // a part of the page is enough
-	_, rest, _ := strings.Cut(string(page), "\n[-]storage failed: ")
-	reason, _, _ := strings.Cut(rest, "\n")
-	return reason
+	resp, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 4<<10)), nil) // only the header is needed
+	if err != nil {
+		return ""
+	}
+	defer resp.Body.Close()
+	return resp.Header.Get(config.StorageProblemHeader)
 }
 
 // connectTo dials an endpoint and, if it uses TLS, performs the handshake with the given ALPN protocol. On

@@ -13,6 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"keelson/internal/config"
 	"keelson/internal/testing/ports"
 )
 
@@ -33,7 +34,8 @@ func TestCause(t *testing.T) {
 	plain := httptest.NewServer(nil)
 	defer plain.Close()
 	withdrawn := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "[-]storage failed: the disk is full", http.StatusServiceUnavailable)
+		w.Header().Set(config.StorageProblemHeader, "the disk is full")
+		http.Error(w, "not ready", http.StatusServiceUnavailable)
 	}))
 	defer withdrawn.Close()
 	trusting := secure.Client().Transport.(*http.Transport).TLSClientConfig

@@ -29,7 +29,12 @@ const (
 	// headerUnread, in the response to a probe, names a stream of the prober that the responding
 	// member cannot read. It is repeated for each such stream.
 	headerUnread = "X-Keelson-Unread-Stream"
+	// headerRejection, in the response to a snapshot, names the kind of rejection if the sender must act on it.
+	headerRejection = "X-Keelson-Rejection"
 )
+
+// rejectionOtherHistory is the value of headerRejection that stands for errs.ErrOtherHistory.
+const rejectionOtherHistory = "other-history"
 
 // minClusterVersion is the oldest cluster version that this server can join.
 const minClusterVersion = "3.0.0"

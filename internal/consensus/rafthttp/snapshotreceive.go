@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
+	"keelson/internal/base/errs"
 )
 
 // incoming admits one snapshot at a time, because each one takes as much disk space as the whole store.
@@ -113,28 +114,25 @@ func (t *Transport) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer t.mu.running.Done()
-	status, text := t.receiveSnapshot(r, from, m, body)
-	if status != http.StatusNoContent {
+	if err := t.receiveSnapshot(r, from, m, body); err != nil {
 		t.cfg.Metrics.ReceiveFailed(from)
-		reject(w, status, text)
+		if errors.Is(err, errs.ErrOtherHistory) {
+			w.Header().Set(headerRejection, rejectionOtherHistory)
+		}
+		reject(w, http.StatusInternalServerError, err.Error())
 		return
 	}
-	w.WriteHeader(status)
+	w.WriteHeader(http.StatusNoContent)
 }
 
-// receiveSnapshot stores the body, steps the message, and returns the status and text of the response.
-func (t *Transport) receiveSnapshot(
-	r *http.Request,
-	from base.MemberID,
-	m *pb.Message,
-	body *deadlineBody,
-) (status int, text string) {
+// receiveSnapshot stores the body and steps the message. The text of its error becomes the body of the response.
+func (t *Transport) receiveSnapshot(r *http.Request, from base.MemberID, m *pb.Message, body *deadlineBody) error {
 	start := t.cfg.Clock.Now()
 	fields := []zap.Field{zap.Stringer("local-member-id", t.cfg.ID), zap.Stringer("remote-snapshot-sender-id", from),
 		zap.Uint64("incoming-snapshot-index", m.GetSnapshot().GetMetadata().GetIndex())}
 	if err := t.addressed(m); err != nil { // check before storing the data
 		t.logRejected("failed to process Raft message", r, zap.Error(err))
-		return http.StatusInternalServerError, fmt.Sprintf("failed to process raft message (%v)", err)
+		return fmt.Errorf("failed to process raft message (%w)", err)
 	}
 	t.cfg.Metrics.SnapshotReceiving(from, 1)
 	defer t.cfg.Metrics.SnapshotReceiving(from, -1)
@@ -142,7 +140,7 @@ func (t *Transport) receiveSnapshot(
 	if err := t.storeSnapshot(r, m, body); err != nil {
 		t.cfg.Metrics.SnapshotReceived(from, 0, false)
 		t.logger.Warn("failed to save incoming database snapshot", append(fields, zap.Error(err))...)
-		return http.StatusInternalServerError, fmt.Sprintf("failed to save KV snapshot (%v)", err)
+		return fmt.Errorf("failed to save KV snapshot (%w)", err)
 	}
 	t.cfg.Metrics.BytesReceived(from, int(body.n))
 	t.logger.Info(
@@ -155,10 +153,10 @@ func (t *Transport) receiveSnapshot(
 	if err != nil {
 		t.cfg.Metrics.SnapshotReceived(from, 0, false)
 		t.logger.Warn("failed to process Raft message", append(fields, zap.Error(err))...)
-		return http.StatusInternalServerError, fmt.Sprintf("failed to process raft message (%v)", err)
+		return fmt.Errorf("failed to process raft message (%w)", err)
 	}
 	t.cfg.Metrics.SnapshotReceived(from, t.cfg.Clock.Now().Sub(start), true)
-	return http.StatusNoContent, ""
+	return nil
 }
 
 // storeSnapshot waits for an earlier snapshot to end and passes the body to Snapshots.

@@ -14,6 +14,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
 )
 
 // snapshotReplyLimit limits the time between the last byte of a snapshot and the response. It is long
@@ -28,6 +29,7 @@ var (
 // SendSnapshot sends a snapshot and waits until the peer has stored it. The body function runs on its own
 // goroutine and must not pause for five seconds or more. If that function returns an error, the request is
 // aborted, so the peer never stores an incomplete snapshot. The result is also reported to Raft.SnapshotSent.
+// The error matches errs.ErrOtherHistory if the peer rejected the snapshot for that reason.
 func (t *Transport) SendSnapshot(ctx context.Context, m *pb.Message, format string, body func(io.Writer) error) error {
 	id := base.MemberID(m.GetTo())
 	p := t.peer(id)
@@ -102,6 +104,9 @@ func (p *peer) sendSnapshot(
 	resp, err := p.t.snapshots.RoundTrip(req)
 	if err == nil {
 		err = p.t.checkResponseWithTimeout(ctx, p.id, resp)
+		if err != nil && resp.Header.Get(headerRejection) == rejectionOtherHistory {
+			err = otherHistoryError{err}
+		}
 	} else if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}
@@ -116,6 +121,12 @@ func (p *peer) sendSnapshot(
 	}
 	return src.sent, err
 }
+
+// otherHistoryError makes a peer's rejection match errs.ErrOtherHistory. It adds no text, because the rejection
+// already quotes the peer's explanation.
+type otherHistoryError struct{ error }
+
+func (otherHistoryError) Is(target error) bool { return target == errs.ErrOtherHistory }
 
 // checkResponseWithTimeout calls checkResponse with ReadTimeout as the time limit.
 func (t *Transport) checkResponseWithTimeout(ctx context.Context, id base.MemberID, resp *http.Response) error {

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"keelson/internal/config"
 	"keelson/internal/state/alarm"
 )
 
@@ -77,7 +78,7 @@ func (p *probe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	q := r.URL.Query()
-	lines, ok := p.run(r.Context(), q["exclude"])
+	lines, ok := p.run(r.Context(), w.Header(), q["exclude"])
 	if p.notes != nil {
 		for _, note := range p.notes() {
 			lines += "[!]" + note + "\n"
@@ -107,11 +108,13 @@ func (p *probe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	)
 }
 
-// run runs the checks that are not excluded, one after the other.
-func (p *probe) run(ctx context.Context, excluded []string) (lines string, ok bool) {
+// run runs the checks that are not excluded, one after the other. It also reports a failed storage check in
+// the response header, where etcdctl looks for it.
+func (p *probe) run(ctx context.Context, header http.Header, excluded []string) (lines string, ok bool) {
 	p.warnUnknown(excluded)
 	if p.storage != nil && !slices.Contains(excluded, storageCheck) {
 		if reason := p.storage.Unfit(); reason != "" {
+			header.Set(config.StorageProblemHeader, reason)
 			// The other checks are skipped because their reads could wait for the request timeout.
 			return fmt.Sprintf("[-]%s failed: %s\n", storageCheck, reason), false
 		}

@@ -6,11 +6,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"keelson/internal/base/errs"
 	"keelson/internal/state/mvcc"
 )
-
-// textOtherHistory is the text by which the sender of a snapshot recognizes this rejection in the response.
-const textOtherHistory = "the snapshot does not continue this member's data"
 
 // checkHistory rejects a snapshot that does not continue this member's data. Installing a snapshot
 // deletes the old files, which is harmless only if the snapshot contains every write in those files. That is not
@@ -32,5 +30,5 @@ func (m *Manager) checkHistory(received *mvcc.Store) error {
 	if m.Diverged != nil {
 		m.Diverged()
 	}
-	return fmt.Errorf("%s: %w", textOtherHistory, err)
+	return fmt.Errorf("%w: %w", errs.ErrOtherHistory, err)
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -74,7 +73,7 @@ func (m *Manager) send(msg *pb.Message, to base.MemberID) (ok bool) {
 	if _, damaged := errors.AsType[*revlog.CorruptError](err); damaged {
 		m.Replica.CannotSendSnapshot(to)
 	}
-	if err != nil && strings.Contains(err.Error(), textOtherHistory) {
+	if errors.Is(err, errs.ErrOtherHistory) {
 		m.Replica.SnapshotRejected(to)
 	}
 	return err == nil
