@@ -25,6 +25,7 @@ import (
 	"keelson/internal/config/tlsconf"
 	"keelson/internal/consensus/peerapi"
 	"keelson/internal/consensus/replica"
+	"keelson/internal/frontend/rpc"
 	"keelson/internal/ops/backup"
 	"keelson/internal/ops/backup/scheduler"
 	"keelson/internal/ops/reencrypt"
@@ -247,7 +248,7 @@ func (m *Member) build() (err error) {
 		Logger:           m.out.Logger,
 		Rand:             m.out.Rand,
 		LocalSource:      func() watch.SourceView { return mvcc.LocalView{View: m.r.machine.KV.View()} },
-		MaxFragmentBytes: int(m.cfg.Limits.MaxRequestBytes) + maxRequestSlack,
+		MaxFragmentBytes: rpc.MaxMessageBytes(int(m.cfg.Limits.MaxRequestBytes)),
 		ProgressInterval: m.cfg.Watch.ProgressNotifyInterval,
 	})
 	m.traffic = traffic.New(m.out.Clock)
@@ -348,8 +349,6 @@ func compactHashCheck(cfg *config.Config) time.Duration {
 }
 
 const (
-	// maxRequestSlack is how much larger a message may be than a raft request.
-	maxRequestSlack = 512 << 10
 	// checkpointBytes is how much raft log triggers a checkpoint. Replaying that much takes about 0.3 s for small
 	// puts. It is well below the size of a revision log segment, because a restart on a full disk can write only
 	// to the active segment and the spare.
