@@ -2,7 +2,6 @@ package compare
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -254,7 +253,5 @@ func (r *report) save(dir string) error {
 	if err := os.WriteFile(filepath.Join(dir, r.Label+".json"), b, 0o644); err != nil {
 		return err
 	}
-	return errors.Join(
-		os.WriteFile(filepath.Join(dir, r.Label+".svg"), r.chart(), 0o644),
-		os.WriteFile(filepath.Join(dir, r.Label+"-overview.svg"), r.overview(), 0o644))
+	return os.WriteFile(filepath.Join(dir, r.Label+".svg"), r.chart(), 0o644)
 }

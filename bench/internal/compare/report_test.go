@@ -124,18 +124,3 @@ func TestShort(t *testing.T) {
 		}
 	}
 }
-
-// TestOverview checks that the overview chart has a bar for each of its workloads that ran.
-func TestOverview(t *testing.T) {
-	r := sample()
-	r.Works[0].Name = "put-256/1000-clients"
-	r.Works = append(r.Works, sample().Works...)
-	chart := string(r.overview())
-	if err := xml.Unmarshal([]byte(chart), new(struct{})); err != nil {
-		t.Error(err)
-	}
-	if strings.Count(chart, `class="keelson"`) != 1 || !strings.Contains(chart, "write, 1000 clients</text>") ||
-		!strings.Contains(chart, ">31 %</text>") {
-		t.Errorf("want a chart with one Keelson bar, for \"write, 1000 clients\" at 31 %%; got:\n%s", chart)
-	}
-}
