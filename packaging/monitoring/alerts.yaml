@@ -8,49 +8,49 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          action: Start it, or replace it. With three members, losing one more stops writes.
+          summary: "{{ $labels.instance }} is not responding"
+          action: Restart or replace the member. A three-member cluster stops accepting writes if it loses another one.
       - alert: EtcdNoLeader
         expr: etcd_server_has_leader{job="etcd"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has no leader: it takes no writes"
-          action: Bring back enough members for a majority, and check the network between them.
+          summary: "{{ $labels.instance }} has no leader and cannot accept writes"
+          action: Restart enough members to form a quorum, and check the network between them.
       - alert: EtcdLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total{job="etcd"}[15m]) > 3
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} saw {{ $value | humanize }} changes of the leader in 15 minutes"
-          action: Look for a slow disk, a busy processor or a bad network.
+          summary: "{{ $labels.instance }} saw {{ $value | humanize }} leader changes in 15 minutes"
+          action: Check for slow disks, CPU saturation and network problems.
       - alert: EtcdDiskSlow
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd"}[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a sync of the raft log takes {{ $value | humanizeDuration }}"
-          action: Give the member a faster disk, or one of its own.
+          summary: "{{ $labels.instance }}: the 99th percentile of WAL sync latency is {{ $value | humanizeDuration }}"
+          action: Move the member to a faster or dedicated disk.
       - alert: EtcdNetworkSlow
         expr: histogram_quantile(0.99, rate(etcd_network_peer_round_trip_time_seconds_bucket{job="etcd"}[5m])) > 0.15
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} to {{ $labels.To }}: a round trip takes {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.instance }} to {{ $labels.To }}: the 99th percentile of round-trip time is {{ $value | humanizeDuration }}"
           action: Check the network, or raise --heartbeat-interval and --election-timeout.
       - alert: EtcdQuota
         expr: keelson_server_quota_warning_percent{job="etcd"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses more than {{ $value }} % of its quota"
-          action: Compact old history or raise --quota-backend-bytes. At 100 % writes are refused.
+          summary: "{{ $labels.instance }} uses more than {{ $value }}% of its space quota"
+          action: Compact old history or raise --quota-backend-bytes. Writes are rejected once the quota is reached.
       - alert: EtcdHistory
         expr: sum by (job, instance) (keelson_keyspace_bytes{job="etcd", state="history"}) / on (job, instance) (etcd_server_quota_backend_bytes{job="etcd"} > 0) > 0.4
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the space quota is history"
-          action: See with etcdctl du whose it is, and compact. Kubernetes does so every 5 minutes; others need --auto-compaction-retention.
+          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the space quota is used by old revisions"
+          action: Run etcdctl du to see which keys they belong to, then compact. Kubernetes compacts every 5 minutes; other clusters need --auto-compaction-retention.
       - alert: EtcdRecoveredPanic
         expr: increase(keelson_recovered_panics_total{job="etcd"}[1h]) > 0
         labels: {severity: warning}
@@ -61,27 +61,27 @@ groups:
         expr: etcd_debugging_server_alarms{job="etcd"} > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the alarm {{ $labels.alarm_type }} is raised"
-          action: docs/operate/maintenance.md describes what to do.
+          summary: "{{ $labels.instance }}: the {{ $labels.alarm_type }} alarm is active"
+          action: See docs/operate/maintenance.md for how to resolve each alarm.
       - alert: EtcdDiskFull
         expr: keelson_server_disk_full{job="etcd"} > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the disk is full, writes are refused"
-          action: Make room on the disk. Writes go on by themselves.
+          summary: "{{ $labels.instance }}: the disk is full, so writes are rejected"
+          action: Free up disk space. Writes resume automatically.
       - alert: EtcdCertificateEnds
         expr: keelson_certificate_expiry_timestamp_seconds{job="etcd"} - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the {{ $labels.endpoint }} certificate ends in {{ $value | humanizeDuration }}"
-          action: Replace the files. New ones are used from the next connection on.
+          summary: "{{ $labels.instance }}: the {{ $labels.endpoint }} certificate expires in {{ $value | humanizeDuration }}"
+          action: Replace the certificate files. New connections use them without a restart.
       - alert: EtcdEncryptionKeyDown
         expr: keelson_encryption_key_source_up{job="etcd"} == 0
         for: 1h
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot get the key of its data directory: it would not start again"
-          action: Do not restart it. Bring back the key file or the KMS that --encryption-key names; the log has the reason.
+          summary: "{{ $labels.instance }} cannot fetch its encryption key and would fail to restart"
+          action: Do not restart the member. Restore access to the key file or KMS named by --encryption-key. The member's log shows the error.
       - alert: EtcdDataKeyOld
         expr: >-
           keelson_encryption_data_key_age_seconds{job="etcd"} > (2 * keelson_encryption_data_key_rotation_seconds > 0)
@@ -89,51 +89,51 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the newest data key is {{ $value | humanizeDuration }} old"
-          action: It should have been replaced at --encryption-rotation. The log has the reason.
+          action: The key should have been rotated after --encryption-rotation. Check the member's log for the cause.
       - alert: EtcdPlaintextLeft
         expr: >-
           (keelson_encryption_plaintext_bytes{job="etcd"} >= keelson_encryption_plaintext_bytes offset 1h) > 0
           and keelson_encryption_enabled == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanize1024 }}B are still plaintext, as many as an hour ago"
-          action: Delete etcd's files if the member was adopted (docs/operate/encryption.md). Otherwise the log has the reason.
+          summary: "{{ $labels.instance }}: {{ $value | humanize1024 }}B is still unencrypted, with no progress in the last hour"
+          action: If the member was migrated from etcd, delete etcd's files (see docs/operate/encryption.md). Otherwise, check the member's log for the cause.
       - alert: EtcdVitalRequestsWait
         expr: histogram_quantile(0.99, rate(keelson_admission_wait_seconds_bucket{job="etcd", lane="vital"}[2m])) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: leader elections or lease revocations wait for more than 100 ms"
-          action: "`etcdctl top --waiting` names the clients. See docs/operate/fairness.md."
+          summary: "{{ $labels.instance }}: leader elections or lease revocations are queued for more than 100 ms"
+          action: "Run `etcdctl top --waiting` to find the clients involved. See docs/operate/fairness.md."
       - alert: EtcdRequestsRefused
         expr: rate(keelson_admission_refused_total{job="etcd"}[2m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: requests are refused"
-          action: "`etcdctl top --waiting` names the clients and the reason."
+          summary: "{{ $labels.instance }} is rejecting requests"
+          action: "Run `etcdctl top --waiting` to see which clients are affected and why."
       - alert: EtcdLimitsFileInvalid
         expr: keelson_admission_limits_invalid{job="etcd"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the limits file is not used"
-          action: "`etcdctl top --waiting` names the line. After a restart no limits would hold."
+          summary: "{{ $labels.instance }}: the limits file is invalid and was not loaded"
+          action: "Run `etcdctl top --waiting` to find the invalid line. Fix it before the next restart, or the member will run without limits."
       - alert: EtcdDiskDamage
         expr: increase(keelson_scrub_damage_total{job="etcd"}[1d]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: damage in files of the kind {{ $labels.kind }}"
-          action: See `etcdctl scrub status`, and docs/operate/maintenance.md. A disk that damages files once does it again.
+          summary: "{{ $labels.instance }}: found damaged files ({{ $labels.kind }})"
+          action: Run `etcdctl scrub status` and see docs/operate/maintenance.md. A disk that has damaged files is likely to do so again.
       - alert: EtcdMembersDiffer
         expr: keelson_digest_mismatch{job="etcd"} > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has other data than {{ $value }} other members"
-          action: Unless a member has withdrawn, clients may read wrong data. See "Members that differ" in docs/operate/maintenance.md.
+          summary: "{{ $labels.instance }} has data that differs from {{ $value }} other members"
+          action: Clients may read incorrect data unless the affected member has stopped serving. See "Members that differ" in docs/operate/maintenance.md.
       - alert: EtcdRepairFailed
         expr: increase(keelson_repairs_total{job="etcd", result="failure"}[1d]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: a damaged file of the kind {{ $labels.kind }} could not be repaired"
-          action: Replace the member before it is started again. `etcdctl scrub status` names the file.
+          summary: "{{ $labels.instance }}: a damaged file ({{ $labels.kind }}) could not be repaired"
+          action: Replace the member instead of restarting it. Run `etcdctl scrub status` to see which file is damaged.

@@ -17,24 +17,24 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd, instance: m1, lane: vital}
             exp_annotations:
-              summary: "m1: leader elections or lease revocations wait for more than 100 ms"
-              action: "`etcdctl top --waiting` names the clients. See docs/operate/fairness.md."
+              summary: "m1: leader elections or lease revocations are queued for more than 100 ms"
+              action: "Run `etcdctl top --waiting` to find the clients involved. See docs/operate/fairness.md."
       - {eval_time: 33m, alertname: EtcdRequestsRefused}
       - eval_time: 40m
         alertname: EtcdRequestsRefused
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd, instance: m1, lane: bulk, reason: limit}
             exp_annotations:
-              summary: "m1: requests are refused"
-              action: "`etcdctl top --waiting` names the clients and the reason."
+              summary: "m1 is rejecting requests"
+              action: "Run `etcdctl top --waiting` to see which clients are affected and why."
       - {eval_time: 33m, alertname: EtcdLimitsFileInvalid}
       - eval_time: 40m
         alertname: EtcdLimitsFileInvalid
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd, instance: m1}
             exp_annotations:
-              summary: "m1: the limits file is not used"
-              action: "`etcdctl top --waiting` names the line. After a restart no limits would hold."
+              summary: "m1: the limits file is invalid and was not loaded"
+              action: "Run `etcdctl top --waiting` to find the invalid line. Fix it before the next restart, or the member will run without limits."
   - interval: 1m
     input_series:
       - {series: 'up{job="etcd", instance="m1"}', values: '0x20'}
@@ -65,47 +65,47 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd, instance: m2}
             exp_annotations:
-              summary: "m2: 50% of the space quota is history"
-              action: See with etcdctl du whose it is, and compact. Kubernetes does so every 5 minutes; others need --auto-compaction-retention.
+              summary: "m2: 50% of the space quota is used by old revisions"
+              action: Run etcdctl du to see which keys they belong to, then compact. Kubernetes compacts every 5 minutes; other clusters need --auto-compaction-retention.
       - {eval_time: 9m, alertname: EtcdDiskFull}
       - eval_time: 10m
         alertname: EtcdDiskFull
         exp_alerts:
           - exp_labels: {severity: critical, job: etcd, instance: m2}
             exp_annotations:
-              summary: "m2: the disk is full, writes are refused"
-              action: Make room on the disk. Writes go on by themselves.
+              summary: "m2: the disk is full, so writes are rejected"
+              action: Free up disk space. Writes resume automatically.
       - {eval_time: 4m, alertname: EtcdMemberDown}
       - eval_time: 6m
         alertname: EtcdMemberDown
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd, instance: m1}
             exp_annotations:
-              summary: m1 does not answer
-              action: Start it, or replace it. With three members, losing one more stops writes.
+              summary: m1 is not responding
+              action: Restart or replace the member. A three-member cluster stops accepting writes if it loses another one.
       - {eval_time: 9m, alertname: EtcdNoLeader}
       - eval_time: 12m
         alertname: EtcdNoLeader
         exp_alerts:
           - exp_labels: {severity: critical, job: etcd, instance: m2}
             exp_annotations:
-              summary: "m2 has no leader: it takes no writes"
-              action: Bring back enough members for a majority, and check the network between them.
+              summary: "m2 has no leader and cannot accept writes"
+              action: Restart enough members to form a quorum, and check the network between them.
       - {eval_time: 20m, alertname: EtcdLeaderChanges}
       - eval_time: 20m
         alertname: EtcdQuota
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd, instance: m2}
             exp_annotations:
-              summary: m2 uses more than 80 % of its quota
-              action: Compact old history or raise --quota-backend-bytes. At 100 % writes are refused.
+              summary: m2 uses more than 80% of its space quota
+              action: Compact old history or raise --quota-backend-bytes. Writes are rejected once the quota is reached.
       - eval_time: 15m
         alertname: EtcdDiskSlow
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd, instance: m2}
             exp_annotations:
-              summary: "m2: a sync of the raft log takes 509.4ms"
-              action: Give the member a faster disk, or one of its own.
+              summary: "m2: the 99th percentile of WAL sync latency is 509.4ms"
+              action: Move the member to a faster or dedicated disk.
   - interval: 1m
     input_series: # m1 is in trouble, m2 is not, m3 is being decrypted, m4 makes no new data keys
       - {series: 'keelson_encryption_enabled{job="etcd", instance="m1"}', values: '1x90'}
@@ -132,8 +132,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: etcd, instance: m1}
             exp_annotations:
-              summary: "m1 cannot get the key of its data directory: it would not start again"
-              action: Do not restart it. Bring back the key file or the KMS that --encryption-key names; the log has the reason.
+              summary: "m1 cannot fetch its encryption key and would fail to restart"
+              action: Do not restart the member. Restore access to the key file or KMS named by --encryption-key. The member's log shows the error.
       - {eval_time: 10m, alertname: EtcdDataKeyOld}
       - eval_time: 20m
         alertname: EtcdDataKeyOld
@@ -141,15 +141,15 @@ tests:
           - exp_labels: {severity: warning, job: etcd, instance: m1}
             exp_annotations:
               summary: "m1: the newest data key is 14d 0h 10m 0s old"
-              action: It should have been replaced at --encryption-rotation. The log has the reason.
+              action: The key should have been rotated after --encryption-rotation. Check the member's log for the cause.
       - {eval_time: 1h, alertname: EtcdPlaintextLeft}
       - eval_time: 1h10m
         alertname: EtcdPlaintextLeft
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd, instance: m1}
             exp_annotations:
-              summary: "m1: 3MiB are still plaintext, as many as an hour ago"
-              action: Delete etcd's files if the member was adopted (docs/operate/encryption.md). Otherwise the log has the reason.
+              summary: "m1: 3MiB is still unencrypted, with no progress in the last hour"
+              action: If the member was migrated from etcd, delete etcd's files (see docs/operate/encryption.md). Otherwise, check the member's log for the cause.
   - interval: 1m
     input_series: # m1 has a bad disk
       - {series: 'keelson_scrub_damage_total{job="etcd", instance="m1", kind="values"}', values: '0x30 1x30'}
@@ -165,19 +165,19 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd, instance: m1, kind: values}
             exp_annotations:
-              summary: "m1: damage in files of the kind values"
-              action: See `etcdctl scrub status`, and docs/operate/maintenance.md. A disk that damages files once does it again.
+              summary: "m1: found damaged files (values)"
+              action: Run `etcdctl scrub status` and see docs/operate/maintenance.md. A disk that has damaged files is likely to do so again.
       - eval_time: 40m
         alertname: EtcdRepairFailed
         exp_alerts:
           - exp_labels: {severity: critical, job: etcd, instance: m1, kind: values, result: failure}
             exp_annotations:
-              summary: "m1: a damaged file of the kind values could not be repaired"
-              action: Replace the member before it is started again. `etcdctl scrub status` names the file.
+              summary: "m1: a damaged file (values) could not be repaired"
+              action: Replace the member instead of restarting it. Run `etcdctl scrub status` to see which file is damaged.
       - eval_time: 40m
         alertname: EtcdMembersDiffer
         exp_alerts:
           - exp_labels: {severity: critical, job: etcd, instance: m1}
             exp_annotations:
-              summary: "m1 has other data than 2 other members"
-              action: Unless a member has withdrawn, clients may read wrong data. See "Members that differ" in docs/operate/maintenance.md.
+              summary: "m1 has data that differs from 2 other members"
+              action: Clients may read incorrect data unless the affected member has stopped serving. See "Members that differ" in docs/operate/maintenance.md.

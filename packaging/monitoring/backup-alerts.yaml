@@ -8,8 +8,8 @@ groups:
         for: 1m # a new leader first reads the repository
         labels: {severity: warning}
         annotations:
-          summary: "changes of the last {{ $value | humanizeDuration }} are in no backup"
-          action: "`etcdctl backup status` says why."
+          summary: "changes from the last {{ $value | humanizeDuration }} have not been backed up"
+          action: "Run `etcdctl backup status` to find the cause."
       - alert: EtcdBaseBackupMissing
         expr: >-
           time() - max by (job) (keelson_backup_last_success_timestamp_seconds{job="etcd", kind="base"}) > 2 * 86400
@@ -17,11 +17,11 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: there is no backup of the whole state in the last two days
-          action: "`etcdctl backup status` says why. Without an answer, check that the members run with --backup-url."
+          summary: no base backup has succeeded in the last two days
+          action: "Run `etcdctl backup status` to find the cause. If it reports nothing, check that the members run with --backup-url."
       - alert: EtcdBackupGap
         expr: max by (job) (delta(keelson_backup_gaps{job="etcd"}[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: some changes were compacted before they could be saved
-          action: "`etcdctl backup status` shows the times that cannot be restored."
+          summary: some changes were compacted before they could be backed up
+          action: "Run `etcdctl backup status` to see which time ranges cannot be restored."

@@ -15,24 +15,24 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd}
             exp_annotations:
-              summary: changes of the last 7m 0s are in no backup
-              action: "`etcdctl backup status` says why."
+              summary: changes from the last 7m 0s have not been backed up
+              action: "Run `etcdctl backup status` to find the cause."
       - {eval_time: 10m, alertname: EtcdBackupGap}
       - eval_time: 12m
         alertname: EtcdBackupGap
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd}
             exp_annotations:
-              summary: some changes were compacted before they could be saved
-              action: "`etcdctl backup status` shows the times that cannot be restored."
+              summary: some changes were compacted before they could be backed up
+              action: "Run `etcdctl backup status` to see which time ranges cannot be restored."
       - {eval_time: 48h, alertname: EtcdBaseBackupMissing}
       - eval_time: 49h
         alertname: EtcdBaseBackupMissing
         exp_alerts:
           - exp_labels: {severity: critical, job: etcd}
             exp_annotations:
-              summary: there is no backup of the whole state in the last two days
-              action: "`etcdctl backup status` says why. Without an answer, check that the members run with --backup-url."
+              summary: no base backup has succeeded in the last two days
+              action: "Run `etcdctl backup status` to find the cause. If it reports nothing, check that the members run with --backup-url."
   - name: no member makes backups
     interval: 1m
     input_series:
@@ -44,5 +44,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: etcd, kind: base}
             exp_annotations:
-              summary: there is no backup of the whole state in the last two days
-              action: "`etcdctl backup status` says why. Without an answer, check that the members run with --backup-url."
+              summary: no base backup has succeeded in the last two days
+              action: "Run `etcdctl backup status` to find the cause. If it reports nothing, check that the members run with --backup-url."
