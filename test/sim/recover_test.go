@@ -102,7 +102,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	first := order[0]
 	rc, out, stderr := first.etcdutl(disk, append([]string{"recover", "plan", "-o", "plan", "-w", "json"}, names...)...)
 	if survivors >= membership.Quorum(members) {
-		if rc != 3 || !strings.Contains(stderr, "You do not need this. Start ") {
+		if rc != 3 || !strings.Contains(stderr, "No recovery is needed. Start ") {
 			t.Errorf("a majority is there: %d %s%s", rc, out, stderr)
 		}
 		return 0
@@ -169,7 +169,7 @@ func TestRecoverYoung(t *testing.T) {
 					b.name,
 				); !strings.Contains(
 					out,
-					"Nothing that was acknowledged.",
+					"No acknowledged writes are lost.",
 				) {
 					t.Errorf("%s and %s are left: %s%s", a.name, b.name, out, stderr)
 				}

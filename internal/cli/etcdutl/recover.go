@@ -252,12 +252,12 @@ func (o outlook) lines() string {
 		humanize.Comma(int64(r.Index)),
 	)
 	for i, m := range o.Others {
-		title, state := "others", "answers"
+		title, state := "others", "responding"
 		if i > 0 {
 			title = ""
 		}
 		if !m.Reachable {
-			state = "no answer"
+			state = "not responding"
 			if !m.Learner {
 				silent = append(silent, m.Name)
 			}
@@ -265,20 +265,20 @@ func (o outlook) lines() string {
 		fmt.Fprintf(&b, "  %-8s %s %s %s\n", title, m.Name, strings.Join(m.URLs, ","), state)
 	}
 	if r.Removed {
-		fmt.Fprintf(&b, "%s was removed from the cluster; its data ends there.\n", r.Name)
+		fmt.Fprintf(&b, "%s was removed from the cluster and has no later data.\n", r.Name)
 	}
 	if o.Missing == 0 {
 		return b.String()
 	}
-	back := "it"
+	back := "the missing members"
 	if len(silent) > 1 {
 		back = fmt.Sprintf("%d of %s", o.Missing, strings.Join(silent, ", "))
 	} else if len(silent) == 1 {
 		back = silent[0]
 	}
-	fmt.Fprintf(&b, "A majority is missing. If %s can come back, bring it back, and nothing will be lost. Otherwise:\n"+
+	fmt.Fprintf(&b, "The cluster has lost quorum. If you can restart %s, do so, and nothing will be lost. Otherwise:\n"+
 		"  1. on each machine that still has data:   etcdutl recover report %s > %s.json\n"+
-		"  2. anywhere, with all these files:        etcdutl recover plan *.json -o recovery.plan\n", back, o.dir, r.Name)
+		"  2. on any machine, with all the reports:  etcdutl recover plan *.json -o recovery.plan\n", back, o.dir, r.Name)
 	return b.String()
 }
 
@@ -428,7 +428,7 @@ func (a planResult) lines() string {
 	switch {
 	case a.NothingLost || a.Backup != nil:
 	case a.asked == nil:
-		backups = " A backup may have them: --with-backup URL"
+		backups = " To check whether a backup has them, pass --with-backup URL."
 	default:
 		backups = fmt.Sprintf(" The backup does not have them: it ends at revision %s.", humanize.Comma(a.asked.Revision))
 	}
@@ -436,7 +436,7 @@ func (a planResult) lines() string {
 		"WHAT MAY BE LOST\n  " + a.MayBeLost() + backups + "\nWHAT WILL HAPPEN\n  " + a.WillHappen() + "\n"
 	if a.file != "" {
 		text += fmt.Sprintf(
-			"Then, on the machine of each survivor, %s first:\n  etcdutl recover apply %s DATA-DIR\n",
+			"Next, run this command on each survivor's machine, starting with %s:\n  etcdutl recover apply %s DATA-DIR\n",
 			a.Survivor.Name,
 			a.file,
 		)

@@ -82,7 +82,7 @@ func TestRecoverEtcd(t *testing.T) {
 	}
 	text := ok(
 		"Member a (abc) of a cluster of 3 voters: b c a.\n  data     intact: all files verified\n  newest   revision 11; raft term 2, index 3\n"+
-			"  others   b http://b:1 no answer\n           c http://c:1 no answer\nA majority is missing. If 1 of b, c can come back, bring it back",
+			"  others   b http://b:1 not responding\n           c http://c:1 not responding\nThe cluster has lost quorum. If you can restart 1 of b, c, do so",
 		dir,
 	)
 	if !strings.Contains(text, "etcdutl recover report "+dir+" > a.json") {
@@ -129,7 +129,7 @@ func TestRecoverEtcd(t *testing.T) {
 		t.Errorf("data directory contains %q, want RECOVERED, member and member.before-*", names)
 	}
 	// The new cluster has a quorum, and the plan refers to the old cluster.
-	if rc, _, stderr := recoverWith("", dir); rc != 3 || !strings.Contains(stderr, "You do not need this. Start a.") {
+	if rc, _, stderr := recoverWith("", dir); rc != 3 || !strings.Contains(stderr, "No recovery is needed. Start a.") {
 		t.Errorf("recover: exit code %d, stderr %q; want 3 and advice to start a", rc, stderr)
 	}
 }
@@ -264,7 +264,7 @@ func TestRecoverOthersRun(t *testing.T) {
 		"",
 		dir,
 	); rc != 0 ||
-		!strings.Contains(out, "b http://b:1 no answer") {
+		!strings.Contains(out, "b http://b:1 not responding") {
 		t.Errorf("recover: exit code %d, output:\n%s%s\nwant 0 and b reported as unreachable", rc, out, stderr)
 	}
 	cluster = "def"
@@ -273,7 +273,7 @@ func TestRecoverOthersRun(t *testing.T) {
 		"",
 		dir,
 	); rc != 3 ||
-		!strings.Contains(stderr, "You do not need this. Start b and a.") {
+		!strings.Contains(stderr, "No recovery is needed. Start b and a.") {
 		t.Errorf("recover: exit code %d, output:\n%s%s\nwant 3 and advice to start b and a", rc, out, stderr)
 	}
 	for name, to := range map[string]net.Addr{"r": plain.Listener.Addr(), "s": secure.Listener.Addr()} {

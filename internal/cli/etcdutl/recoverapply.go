@@ -76,7 +76,7 @@ type application struct {
 }
 
 func (a *application) confirm() error {
-	fmt.Fprintf(a.Stderr, "%s\n%s\nGo on? Type yes: ", a.plan.MayBeLost(), a.plan.WillHappen())
+	fmt.Fprintf(a.Stderr, "%s\n%s\nType yes to continue: ", a.plan.MayBeLost(), a.plan.WillHappen())
 	line, err := bufio.NewReader(a.Stdin).ReadString('\n')
 	if strings.TrimSpace(line) != "yes" {
 		return errors.Join(errors.New("nothing was changed"), err)
@@ -249,7 +249,7 @@ func (a *application) checkOthers(ctx context.Context) error {
 	}
 	switch {
 	case up >= membership.Quorum(a.plan.Voters):
-		return failf(exitNotNeeded, "a majority of the members can run: start this one without a recovery")
+		return failf(exitNotNeeded, "no recovery is needed, because a majority of the members can run; start this member normally")
 	case len(unknown) > 0:
 		return fmt.Errorf(
 			"%s is running, but the plan does not include its data; create a report there, and then a new plan",
@@ -274,7 +274,7 @@ func (a *application) result() applied {
 		out.Member = p.Survivor.Name
 		out.Next = append(out.Next, "start "+p.Survivor.Name+" with its usual flags, but a different --backup-url")
 	} else {
-		out.Next = append(out.Next, "wait until "+p.Survivor.Name+" runs")
+		out.Next = append(out.Next, "wait until "+p.Survivor.Name+" is running")
 	}
 	endpoint := "http://127.0.0.1:2379"
 	if urls := p.Survivor.ClientURLs; len(urls) > 0 {
@@ -304,7 +304,7 @@ func (r applied) fields() []field {
 }
 
 func (r applied) lines() string {
-	text := "This directory is empty now, and the member can join the new cluster."
+	text := "This directory is now empty, and the member can join the new cluster."
 	if r.Member != "" {
 		text = fmt.Sprintf("%s is the only member of the new cluster %s.", r.Member, r.NewCluster)
 	}

@@ -101,7 +101,7 @@ func (e *NotNeededError) Error() string {
 	if n := len(e.Start); n > 1 {
 		names = strings.Join(e.Start[:n-1], ", ") + " and " + e.Start[n-1]
 	}
-	return "You do not need this. Start " + names + "."
+	return "No recovery is needed. Start " + names + "."
 }
 
 // ErrNoData means that no report has data that can be used.
@@ -122,8 +122,8 @@ func Make(reports []Report, o Options) (*Plan, error) {
 	if present := slices.DeleteFunc(slices.Clone(usable), func(r Report) bool { return r.Removed }); len(present) > 0 {
 		usable = present
 	} else if !o.AcceptOldData {
-		return nil, fmt.Errorf("%s was removed from the cluster, and its data ends there, at revision %d: "+
-			"look for data of the other members; to go on with the old data give --accept-old-data",
+		return nil, fmt.Errorf("%s was removed from the cluster at revision %d and has no later data; "+
+			"look for the other members' data, or pass --accept-old-data to use the old data",
 			usable[0].title(), usable[0].Revision)
 	}
 	agreeing, differ, err := largestGroup(usable)
@@ -216,24 +216,24 @@ func check(reports []Report) error {
 	for i, r := range reports {
 		switch {
 		case r.id() == 0:
-			return errors.New("one of the files is no report")
+			return errors.New("one of the files is not a report from `etcdutl recover report`")
 		case r.Version != ReportVersion:
 			return fmt.Errorf(
-				"the report of %s has version %d, this program knows %d: make all reports with the same release",
+				"the report for %s has version %d, but this program supports version %d; create all reports with the same release",
 				r.title(),
 				r.Version,
 				ReportVersion,
 			)
 		case r.Cluster != reports[0].Cluster:
 			return fmt.Errorf(
-				"%s belongs to cluster %s, %s to cluster %s",
+				"%s belongs to cluster %s, but %s belongs to cluster %s",
 				reports[0].title(),
 				reports[0].Cluster,
 				r.title(),
 				r.Cluster,
 			)
 		case slices.ContainsFunc(reports[:i], func(o Report) bool { return o.Member == r.Member }):
-			return fmt.Errorf("there are two reports of member %s: use the one of its newest data", r.title())
+			return fmt.Errorf("there are two reports for member %s; use only the one with the newest data", r.title())
 		}
 	}
 	return nil
@@ -292,8 +292,8 @@ func largestGroup(reports []Report) (best []Report, differ []string, err error) 
 	}
 	if tie {
 		return nil, nil, fmt.Errorf(
-			"the data of %s differs from that of %s at the same revision, and no majority says which one is right: "+
-				"compare them with a backup, and make the plan without the report of the wrong one",
+			"%s and %s have different data at the same revision, and neither side has a majority; "+
+				"compare them with a backup, then create the plan without the reports of the incorrect members",
 			best[0].title(),
 			strings.Join(differ, ", "),
 		)

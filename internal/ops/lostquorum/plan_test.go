@@ -61,9 +61,9 @@ func TestMake(t *testing.T) {
 	}{
 		{"no reports", nil, Options{}, "no survivor has usable data"},
 		{"one of three", []Report{reportOf(2, 3, 1, 9)}, Options{}, "- m2 8"},
-		{"two of three", []Report{reportOf(2, 3, 1, 9), reportOf(1, 3, 1, 9)}, Options{}, "You do not need this. Start m1 and m2."},
-		{"three of five", []Report{reportOf(2, 5, 1, 9), reportOf(1, 5, 1, 9), reportOf(4, 5, 1, 9)}, Options{}, "You do not need this. Start m1, m2 and m4."},
-		{"the only one", []Report{reportOf(1, 1, 1, 9)}, Options{}, "You do not need this. Start m1."},
+		{"two of three", []Report{reportOf(2, 3, 1, 9), reportOf(1, 3, 1, 9)}, Options{}, "No recovery is needed. Start m1 and m2."},
+		{"three of five", []Report{reportOf(2, 5, 1, 9), reportOf(1, 5, 1, 9), reportOf(4, 5, 1, 9)}, Options{}, "No recovery is needed. Start m1, m2 and m4."},
+		{"the only one", []Report{reportOf(1, 1, 1, 9)}, Options{}, "No recovery is needed. Start m1."},
 		{"the only one, rebuilt", []Report{with(reportOf(1, 1, 1, 9), rebuilt)}, Options{}, "= m1 9"},
 		{"the only one, its raft log damaged", []Report{with(reportOf(1, 1, 1, 9), logDamaged)}, Options{}, "- m1 8"},
 		{"two of four", []Report{reportOf(1, 4, 1, 9), reportOf(2, 4, 1, 12)}, Options{}, "= m2 12"},
@@ -83,14 +83,14 @@ func TestMake(t *testing.T) {
 			with(reportOf(1, 7, 2, 9), hashed(5, 1)), with(reportOf(2, 7, 1, 8), hashed(5, 2)),
 			with(reportOf(3, 7, 1, 9), hashed(5, 2)),
 		}, Options{}, "- m3 8 differ m1"},
-		{"other data, no majority", []Report{with(reportOf(1, 5, 2, 9), hashed(5, 1)), with(reportOf(2, 5, 1, 9), hashed(5, 2))}, Options{}, "no majority says"},
+		{"other data, no majority", []Report{with(reportOf(1, 5, 2, 9), hashed(5, 1)), with(reportOf(2, 5, 1, 9), hashed(5, 2))}, Options{}, "neither side has a majority"},
 		{"other data after what is committed", []Report{with(reportOf(1, 5, 2, 9), hashed(9, 1)), with(reportOf(2, 5, 1, 9), hashed(9, 2))}, Options{}, "- m1 8"},
 		{"a member is added, not committed", []Report{with(reportOf(1, 4, 1, 9), func(r *Report) {
 			r.Voters = []Voters{{0, []string{"1", "2", "3"}}, {9, []string{"1", "2", "3", "4"}}}
 		}), reportOf(2, 4, 1, 8)}, Options{}, "= m1 9"},
 		{"members were removed long ago", []Report{with(reportOf(1, 3, 1, 9), func(r *Report) {
 			r.Voters = []Voters{{0, []string{"1", "2", "3", "4", "5"}}, {3, []string{"1", "2", "3"}}}
-		}), reportOf(2, 3, 1, 8)}, Options{}, "You do not need this"},
+		}), reportOf(2, 3, 1, 8)}, Options{}, "No recovery is needed"},
 		{"members changed twice, the first time long ago", []Report{with(reportOf(1, 4, 1, 9), func(r *Report) {
 			r.Voters = []Voters{{0, []string{"7"}}, {2, []string{"1", "2", "3"}}, {3, []string{"1", "2", "3", "4"}}}
 		}), reportOf(2, 4, 1, 8)}, Options{}, "= m1 9"},
@@ -100,7 +100,7 @@ func TestMake(t *testing.T) {
 		{"two clusters", []Report{reportOf(1, 3, 1, 9), with(reportOf(2, 3, 1, 9), func(r *Report) { r.Cluster = "d" })}, Options{}, "belongs to cluster"},
 		{"two reports of one member", []Report{reportOf(1, 5, 1, 9), reportOf(1, 5, 1, 9)}, Options{}, "two reports"},
 		{"a later format", []Report{with(reportOf(1, 5, 1, 9), func(r *Report) { r.Version++ })}, Options{}, "has version 2"},
-		{"another file", []Report{{}}, Options{}, "is no report"},
+		{"another file", []Report{{}}, Options{}, "is not a report"},
 	} {
 		c.options.Raise = 1000
 		p, err := Make(c.reports, c.options)

@@ -66,7 +66,7 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 		r.Member, r.Cluster = id.String(), cluster.String()
 	} else {
 		return nil, fmt.Errorf(
-			"%s has no raft log that says whose data this is: %w",
+			"%s has no raft log that identifies the member: %w",
 			src.Dirs.WAL,
 			cmp.Or(damage, err, errors.New("its first record is missing")),
 		)
@@ -127,7 +127,7 @@ func checkDivergence(src Source) error {
 	}
 	if err := cmp.Or(err, json.Unmarshal(b, &job)); err != nil {
 		return fmt.Errorf(
-			"a repair had begun, and its reason cannot be read: %w; to use the data anyway, delete %s",
+			"a repair was in progress, but its record cannot be read: %w; to use the data anyway, delete %s",
 			err,
 			name,
 		)
@@ -137,14 +137,14 @@ func checkDivergence(src Source) error {
 	}
 	if job.Received == "" {
 		return fmt.Errorf(
-			"the member stopped because its data differs from that of the majority; to use it anyway, delete %s",
+			"the member stopped because its data differs from the majority's; to use it anyway, delete %s",
 			name,
 		)
 	}
 	waiting, err := checkpoint.List(src.FS, path.Join(src.Dirs.Member, job.Received))
 	if len(waiting) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return errors.New(
-			"its data differs from that of the majority; start the member once to install the snapshot that it received",
+			"its data differs from the majority's; start the member once to install the snapshot that it received",
 		)
 	}
 	return nil

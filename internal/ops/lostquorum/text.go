@@ -32,14 +32,14 @@ func (p *Plan) MayBeLost() string {
 	switch {
 	case p.NothingLost:
 		return fmt.Sprintf(
-			"Nothing that was acknowledged. %s, and each acknowledged write is on a survivor. %s has all of them.",
+			"No acknowledged writes are lost. %s, but each of those writes reached a survivor, and %s has them all.",
 			areGone(p.LostVoters, p.Voters),
 			own,
 		)
 	case p.Backup != nil:
 		return fmt.Sprintf(
-			"Writes after revision %s, if there were any. The backup ends there, %s revisions after %s. "+
-				"It replaces the data of %s.",
+			"Any writes after revision %s are lost. The backup ends at that revision, %s revisions ahead of %s, "+
+				"and replaces the data on %s.",
 			kept,
 			humanize.Comma(p.KeptRevision-p.Survivor.Revision),
 			own,
@@ -47,14 +47,14 @@ func (p *Plan) MayBeLost() string {
 		)
 	case p.Survivor.Removed:
 		return fmt.Sprintf(
-			"All writes after revision %s: %s was removed from the cluster then.",
+			"All writes after revision %s are lost, because %s was removed from the cluster at that point.",
 			humanize.Comma(p.Survivor.Revision),
 			own,
 		)
 	}
 	return fmt.Sprintf(
-		"%s. Every acknowledged write up to revision %s is kept. Later ones are lost if only the lost members had them; "+
-			"how many these were cannot be known.",
+		"%s. Every acknowledged write up to revision %s is kept. Later writes are lost if they reached only the "+
+			"missing members; there is no way to tell how many did.",
 		areGone(p.LostVoters, p.Voters),
 		kept,
 	)
@@ -63,13 +63,13 @@ func (p *Plan) MayBeLost() string {
 // WillHappen describes what `etcdutl recover apply` does.
 func (p *Plan) WillHappen() string {
 	text := fmt.Sprintf(
-		"%s becomes a cluster of one with a new cluster ID, so that old members cannot come back by accident. "+
-			"Revisions jump to %s, and older ones count as compacted: clients read anew.",
+		"%s becomes a single-member cluster with a new cluster ID, so that old members cannot rejoin by accident. "+
+			"The revision jumps to %s and older revisions are marked as compacted, so clients must reload their data.",
 		p.Survivor.Name,
 		humanize.Comma(p.NewRevision),
 	)
 	for _, o := range p.Others {
-		text += fmt.Sprintf(" %s joins empty.", o.Name)
+		text += fmt.Sprintf(" %s rejoins with an empty data directory.", o.Name)
 	}
 	return text + " Old data directories are kept next to the new ones."
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // ErrRestart reports that the member must be restarted, so that startup can repair it.
-var ErrRestart = errors.New("the data of this member differs from that of the majority; restarting it will repair it")
+var ErrRestart = errors.New("this member's data differs from the majority's; restart the member to repair it")
 
 // Report adds the repair made during this startup, if any, to the repair history.
 func (m *Manager) Report(list *scrub.Manager) {
@@ -44,10 +44,10 @@ func (m *Manager) Run(ctx context.Context, s *server.Server, list *scrub.Manager
 		case <-ctx.Done():
 			return nil
 		}
-		d := scrub.Damage{Time: m.Clock.Now(), File: m.Dirs.Member, Reason: "its data differs from that of the majority"}
+		d := scrub.Damage{Time: m.Clock.Now(), File: m.Dirs.Member, Reason: "its data differs from the majority's"}
 		err := m.fence(ctx, s, d)
 		if err == nil {
-			m.Logger.Warn("the data of this member differs from that of the majority; it stops serving until it is repaired")
+			m.Logger.Warn("this member's data differs from the majority's; the member stops serving until it is repaired")
 			return ErrRestart
 		}
 		if ctx.Err() == nil && !reported {

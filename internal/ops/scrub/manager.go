@@ -103,7 +103,7 @@ const (
 // Kinds of whole-member repairs, which package repair performs.
 const (
 	State      = "state"      // segments or checkpoints could not be opened
-	Divergence = "divergence" // the data differed from that of the majority
+	Divergence = "divergence" // the data differed from the majority's
 	Identity   = "identity"   // the raft log could not be opened
 )
 
