@@ -26,6 +26,9 @@ const (
 	k8sCluster = base.ClusterID(2415596799041264236)
 )
 
+// k8sFirstIndex is the index of the first entry that package k8sdata keeps of that member's log.
+const k8sFirstIndex = 29004
+
 // TestCreateWritesWhatEtcdWrites checks that a new log is identical, byte for byte, to a log that etcd creates.
 func TestCreateWritesWhatEtcdWrites(t *testing.T) {
 	disk := newDisk(t)
@@ -81,7 +84,7 @@ func TestHeadWrittenByEtcd(t *testing.T) {
 	}
 }
 
-// TestLogOfKubernetes replays the log that etcd 3.7.1 wrote for a real
+// TestLogOfKubernetes replays the end of the log that etcd 3.7.1 wrote for a real
 // kube-apiserver, and encodes every record again.
 func TestLogOfKubernetes(t *testing.T) {
 	if testing.Short() {
@@ -99,29 +102,31 @@ func TestLogOfKubernetes(t *testing.T) {
 	if err != nil || member != k8sMember || cluster != k8sCluster {
 		t.Fatalf("ParseMetadata = %v, %v, %v; want the fixture's member and cluster IDs", member, cluster, err)
 	}
-	if sum.FirstIndex != 1 || sum.LastTerm != 2 || sum.Torn != "" || len(sum.Valid()) != len(sum.Snapshots) {
-		t.Fatalf("Verify = %+v, want first index 1, last term 2, no torn tail and only valid snapshots", sum)
+	if sum.FirstIndex != k8sFirstIndex || sum.LastTerm != 2 || sum.Torn != "" || len(sum.Valid()) != len(sum.Snapshots) {
+		t.Fatalf("Verify = %+v, want first index %d, last term 2, no torn tail and only valid snapshots", sum, k8sFirstIndex)
 	}
 
 	opts := Options{FS: vfs.OS{}, Dir: dir}
-	w, r := mustOpen(t, opts, Position{})
+	first := sum.Snapshots[0]
+	w, r := mustOpen(t, opts, Position{Index: first.Index, Term: first.Term})
 	for i, e := range r.Entries {
-		if e.GetIndex() != uint64(i+1) {
-			t.Fatalf("entry %d has index %d, want %d", i, e.GetIndex(), i+1)
+		if want := uint64(first.Index) + uint64(i+1); e.GetIndex() != want {
+			t.Fatalf("entry %d has index %d, want %d", i, e.GetIndex(), want)
 		}
 	}
-	n := base.Index(len(r.Entries))
-	if n != sum.LastIndex || w.LastIndex() != n || r.Entries[n-1].GetTerm() != 2 || r.HardState.GetTerm() != 2 {
-		t.Fatalf("got %d entries and hard state %+v, want %d entries ending in term 2", n, r.HardState, sum.LastIndex)
+	last := r.Entries[len(r.Entries)-1]
+	n := base.Index(last.GetIndex())
+	if n != sum.LastIndex || w.LastIndex() != n || last.GetTerm() != 2 || r.HardState.GetTerm() != 2 {
+		t.Fatalf("replay ended at index %d with %+v, want index %d and term 2", n, r.HardState, sum.LastIndex)
 	}
-	back, err := w.ReadEntries(1, n+1, 1<<40)
+	back, err := w.ReadEntries(first.Index+1, n+1, 1<<40)
 	must(t, err)
 	wantEntries(t, back, r.Entries)
 
 	snap := sum.Snapshots[len(sum.Snapshots)-1]
 	must(t, w.Append(state(3, 0, uint64(n)), entriesOf(n+1, n+2, 3, 100), true))
 	_, tail := mustReopen(t, &w, opts, Position{Index: snap.Index, Term: snap.Term})
-	wantEntries(t, tail.Entries, append(r.Entries[snap.Index:], entriesOf(n+1, n+2, 3, 100)...))
+	wantEntries(t, tail.Entries, append(r.Entries[snap.Index-first.Index:], entriesOf(n+1, n+2, 3, 100)...))
 }
 
 // reencode checks that our encoders give the bytes that etcd wrote.

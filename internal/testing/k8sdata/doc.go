@@ -6,4 +6,10 @@
 //
 // etcd reported cluster ID 2415596799041264236, member ID 12328053997652247864, term 2, revision
 // 31662, compact revision 31618, 5907 keys and HashKV 2442921583.
+//
+// To keep raft.tar.gz small, its WAL was trimmed to look as if etcd had started a new segment at entry
+// 29004 and purged the previous one. Every record from that entry on is exactly as etcd wrote it. Only
+// the three records that begin a segment were generated: a checksum, the original metadata, and the
+// last hard state before the cut. The initial checksum was found by running CRC-32C backward over the
+// other two, so that etcd's own checksums remain valid. Snapshot files from before the cut were removed.
 package k8sdata

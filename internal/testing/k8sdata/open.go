@@ -23,7 +23,7 @@ func Snapshot(t testing.TB) io.Reader {
 }
 
 // RaftFiles returns a tar archive of the member's data directory after a graceful shutdown. It leaves
-// out member/snap/db, because Snapshot has the same data.
+// out member/snap/db, because Snapshot has the same data, and the beginning of the WAL.
 func RaftFiles(t testing.TB) io.Reader {
 	t.Helper()
 	return decompress(t, raftFiles)
