@@ -13,6 +13,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base/errs"
 )
 
 func writeText(s string) func(io.Writer) error {
@@ -49,6 +51,22 @@ func TestSnapshotArrives(t *testing.T) {
 	for _, line := range []string{"sending database snapshot", "sent database snapshot"} {
 		if !a.logged(line) {
 			t.Errorf("%q was not logged", line)
+		}
+	}
+}
+
+// TestSnapshotOfOtherHistory checks that the sender recognizes this rejection by its kind, and not by its text.
+func TestSnapshotOfOtherHistory(t *testing.T) {
+	for rejection, want := range map[error]bool{
+		fmt.Errorf("%w: at revision 7", errs.ErrOtherHistory): true,
+		errors.New(errs.ErrOtherHistory.Error()):              false,
+	} {
+		a, b := newNode(t, 1, nil), newNode(t, 2, nil)
+		b.state.fail = rejection
+		meet(t, a, b)
+		err := a.SendSnapshot(t.Context(), snapshotMessage(1, 2, 9), FormatDB, writeText("data"))
+		if err == nil || errors.Is(err, errs.ErrOtherHistory) != want {
+			t.Errorf("rejection %q: got %v, want an error for which errors.Is(ErrOtherHistory) is %t", rejection, err, want)
 		}
 	}
 }

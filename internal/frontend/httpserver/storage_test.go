@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"keelson/internal/config"
 )
 
 type fullDisk struct{ withdrawn bool }
@@ -38,6 +40,9 @@ func TestProbesOfUnfitMember(t *testing.T) {
 		w := get(NewClientHandler(c), "GET", row.target)
 		if w.Code != row.code || strings.Contains(w.Body.String(), "the disk is full") != (row.code == 503) {
 			t.Errorf("%s: got %d %q, want %d, with the reason if it fails", row.target, w.Code, w.Body, row.code)
+		}
+		if got := w.Header().Get(config.StorageProblemHeader); row.target == "/readyz" && got != "the disk is full" {
+			t.Errorf("/readyz: %s = %q, want the reason", config.StorageProblemHeader, got)
 		}
 		if row.target == "/readyz" && len(results.lines) > 0 {
 			t.Errorf("/readyz ran %v, want no checks that could hang", results.lines)
