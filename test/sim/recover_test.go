@@ -387,7 +387,7 @@ func TestRecoverDamage(t *testing.T) {
 					}
 					got, stderr := read(s.disk)
 					switch {
-					case got.Version == 0 && strings.Contains(stderr, "whose data this is"):
+					case got.Version == 0 && strings.Contains(stderr, "identifies the member"):
 						seen["unknown"]++
 					case got.Data == lostquorum.Damaged && got.Damage != "":
 						seen[got.Data]++

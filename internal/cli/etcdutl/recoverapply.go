@@ -249,7 +249,7 @@ func (a *application) checkOthers(ctx context.Context) error {
 	}
 	switch {
 	case up >= membership.Quorum(a.plan.Voters):
-		return failf(exitNotNeeded, "no recovery is needed, because a majority of the members can run; start this member normally")
+		return failf(exitNotNeeded, "no recovery is needed: a majority of the members can run, so start this one normally")
 	case len(unknown) > 0:
 		return fmt.Errorf(
 			"%s is running, but the plan does not include its data; create a report there, and then a new plan",

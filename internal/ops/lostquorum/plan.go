@@ -219,7 +219,8 @@ func check(reports []Report) error {
 			return errors.New("one of the files is not a report from `etcdutl recover report`")
 		case r.Version != ReportVersion:
 			return fmt.Errorf(
-				"the report for %s has version %d, but this program supports version %d; create all reports with the same release",
+				"the report for %s has version %d, but this program supports version %d; "+
+					"create all reports with the same release",
 				r.title(),
 				r.Version,
 				ReportVersion,
