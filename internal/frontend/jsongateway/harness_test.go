@@ -88,7 +88,7 @@ func (f *fakeMember) Watch(s pb.Watch_WatchServer) error {
 const testMessageBytes = 4096
 
 // newTestGateway serves a gateway over HTTP.
-func newTestGateway(t *testing.T, options ...grpc.ServerOption) (f *fakeMember, g *Gateway, url string) {
+func newTestGateway(t testing.TB, options ...grpc.ServerOption) (f *fakeMember, g *Gateway, url string) {
 	t.Helper()
 	f = &fakeMember{metadata: make(chan metadata.MD, 1), ended: make(chan error, 16)}
 	s := grpc.NewServer(append(options, grpc.MaxRecvMsgSize(testMessageBytes))...)
