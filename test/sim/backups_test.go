@@ -25,15 +25,15 @@ import (
 	"keelson/internal/testing/consistency"
 )
 
-// bucket is the backup store, which is outside all members.
+// bucket is the backup store. It is external to the cluster, so it survives the members' crashes.
 type bucket struct {
 	backup.Store
 	disk     *memfs.Mem
 	mu       sync.Mutex
 	away     bool
-	rng      *rand.Rand    // makes one request in five fail; nil means no failures
+	rng      *rand.Rand    // if not nil, makes one request in five fail
 	puts     int           // number of Put calls so far
-	stopAt   int           // number of the Put call that hangs; 0 means none
+	stopAt   int           // which Put call hangs, counted from 1; 0 means none
 	finished bool          // whether the hanging Put stores its object first
 	reached  chan struct{} // closed by the hanging Put
 }
@@ -88,7 +88,7 @@ func newBucket(t *testing.T) *bucket {
 	return &bucket{Store: store, disk: disk, reached: make(chan struct{})}
 }
 
-// newBackedUp returns a cluster that is backed up, and its bucket.
+// newBackedUp returns a cluster with backups enabled, and the bucket that receives them.
 func newBackedUp(t *testing.T, members int) (*scenario, *bucket) {
 	b := newBucket(t)
 	s := &scenario{t: t, c: newCluster(1, members, nothing)}
@@ -100,7 +100,8 @@ func newBackedUp(t *testing.T, members int) (*scenario, *bucket) {
 	return s, b
 }
 
-// canRestore restores a revision and compares it with the acknowledged writes, which all use the same key.
+// canRestore restores a revision and checks that it contains every write that was acknowledged up to that
+// revision. All of the writes use the same key.
 func (s *scenario) canRestore(b *bucket, revision int64, acked []int64) {
 	s.t.Helper()
 	r, err := backup.NewReader(context.Background(), b.Store, nil)
@@ -141,7 +142,7 @@ func (s *scenario) compact(revision int64) {
 	})
 }
 
-// saved waits until a revision can be restored.
+// saved waits until the given revision can be restored from the bucket.
 func (s *scenario) saved(b *bucket, revision int64) *backup.Catalog {
 	s.t.Helper()
 	var c *backup.Catalog
@@ -176,9 +177,9 @@ func (s *scenario) backupStatus() *keelsonv1.BackupStatusResponse {
 	return status
 }
 
-// TestBackupsGoOn checks that every revision can be restored even though history is compacted immediately,
-// leaders lose power, and the bucket is temporarily unavailable. The time of the last check must advance
-// even without writes.
+// TestBackupsGoOn checks that every revision can be restored even though history is compacted immediately, leaders
+// lose power, and the bucket is temporarily unavailable. The reported time of the last log backup must advance
+// even when there are no writes.
 func TestBackupsGoOn(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -213,7 +214,7 @@ func TestBackupsGoOn(t *testing.T) {
 			t.Error("the status does not say that the bucket is away")
 		}
 		b.set(false)
-		passTime(context.Background(), 7*time.Minute) // the longest pause after an error
+		passTime(context.Background(), 7*time.Minute) // the longest backoff after an error
 		if c := s.saved(b, revision); len(c.Gaps) > 0 || len(c.Bases) != 1 {
 			t.Errorf("backup has gaps %v and bases %v, want no gaps and one base", c.Gaps, c.Bases)
 		}
@@ -263,15 +264,16 @@ func TestPowerCutsDuringBackups(t *testing.T) {
 	}
 }
 
-// TestBackupGap checks that compacted history awaiting backup uses at most a tenth of the free disk space.
-// Beyond that, the backups get a gap and a new base backup follows.
+// TestBackupGap checks that compacted history that is not yet backed up occupies at most a tenth of the free disk
+// space. Past that limit, the member drops the history, which leaves a gap in the backups, and takes a new base
+// backup.
 func TestBackupGap(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s, b := newBackedUp(t, 1)
 		defer s.end()
 		s.saved(b, s.put("k"))
-		s.saved(b, s.put("k")) // in a log file
+		s.saved(b, s.put("k")) // this revision goes into a log backup
 		b.set(true)
 		disk := s.c.present()[0].disk
 		disk.SetQuota(disk.UsedBytes() + 300_000)
@@ -315,15 +317,15 @@ func TestFullBackupDisk(t *testing.T) {
 	})
 }
 
-// TestOtherDisk temporarily replaces the repository with an empty directory, as when its disk is not
-// mounted, and then deletes log files. In the end, either directory must be able to restore everything.
+// TestOtherDisk temporarily replaces the repository with an empty directory, as happens when its disk is not
+// mounted, and later deletes the log backups. After each change, the latest revision must become restorable again.
 func TestOtherDisk(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s, b := newBackedUp(t, 1)
 		defer s.end()
 		s.saved(b, s.put("k"))
-		s.saved(b, s.put("k")) // in a log file
+		s.saved(b, s.put("k")) // this revision goes into a log backup
 		for _, mount := range [][2]string{{"/backups", "/away"}, {"/away", "/backups"}} {
 			must(t, b.disk.RemoveAll(mount[1]))
 			must(t, b.disk.Rename(mount[0], mount[1]))
@@ -335,7 +337,7 @@ func TestOtherDisk(t *testing.T) {
 		for _, l := range s.saved(b, revision).Logs {
 			must(t, b.Delete(context.Background(), l.Name))
 		}
-		passTime(context.Background(), 61*time.Minute) // it is noticed once an hour
+		passTime(context.Background(), 61*time.Minute) // the member checks for missing files once an hour
 		s.saved(b, revision)
 	})
 }
@@ -360,7 +362,7 @@ func TestBackupClock(t *testing.T) {
 	})
 }
 
-// TestBackupsOfHistories checks that revisions are restored faithfully, whatever happens to the members.
+// TestBackupsOfHistories checks that backups restore the correct data even if the members suffer random faults.
 func TestBackupsOfHistories(t *testing.T) {
 	skipIfShort(t)
 	for seed := uint64(1); seed <= 3; seed++ {
@@ -381,7 +383,7 @@ func TestBackupsOfHistories(t *testing.T) {
 	}
 }
 
-// compare restores random revisions and compares them with the history.
+// compare restores a sample of revisions and compares each with the recorded history.
 func (b *bucket) compare(c *cluster, rec *consistency.Record) {
 	if b == nil {
 		return
@@ -389,9 +391,10 @@ func (b *bucket) compare(c *cluster, rec *consistency.Record) {
 	ctx := context.Background()
 	var r *backup.Reader
 	b.mu.Lock()
-	b.rng = nil // the faults are over
+	b.rng = nil // stop injecting failures
 	b.mu.Unlock()
-	if !c.until(10*time.Minute, func() bool { // more than the longest pause after an error
+	// The timeout exceeds the longest backoff after an error.
+	if !c.until(10*time.Minute, func() bool {
 		var err error
 		r, err = backup.NewReader(ctx, b.Store, nil)
 		return err == nil && r.Latest().Revision == rec.FinalRev
@@ -400,10 +403,11 @@ func (b *bucket) compare(c *cluster, rec *consistency.Record) {
 		return
 	}
 	for i := range int64(40) {
-		revision := rec.FinalRev - i*(rec.FinalRev-r.Bases[0].Revision)/39 // back to the first base
+		// Sample evenly from the final revision back to the first base backup.
+		revision := rec.FinalRev - i*(rec.FinalRev-r.Bases[0].Revision)/39
 		m, err := r.AtRevision(ctx, revision)
 		if err != nil && len(r.Bases) > 1 {
-			continue // a gap, after which there is another base
+			continue // the revision is in a gap between two base backups
 		}
 		var state *backup.State
 		if err == nil {

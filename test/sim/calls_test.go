@@ -27,7 +27,7 @@ import (
 
 // clientCall is one request. For an asynchronous request, it also acts as the Completion and the Flusher.
 type clientCall struct {
-	ctx  context.Context // with the metadata of identity
+	ctx  context.Context // carries the client's token and peer information
 	life *life
 	as   identity
 	sent []byte // copy of the request
@@ -44,8 +44,8 @@ type callResponse struct {
 	err error
 }
 
-// identity is the token, certificate and address of a client. The zero value has none of them. Only requests
-// that have an address go through package admission.
+// identity holds a client's token, certificate and address. The zero value has none of them. Only requests that
+// have an address are subject to admission control.
 type identity struct {
 	token string
 	peer  *peer.Peer
@@ -121,7 +121,7 @@ func (c *clientCall) Flush() {
 	}
 }
 
-// carry sends a request and decodes the response.
+// carry sends a request to the member and decodes the response.
 func (l *life) carry(ctx context.Context, as identity, request, resp proto.Message) error {
 	raw, err := proto.Marshal(request)
 	if err != nil {
@@ -135,11 +135,11 @@ func (l *life) carry(ctx context.Context, as identity, request, resp proto.Messa
 	return proto.Unmarshal(msg, resp)
 }
 
-// serve sends the request along the path used for its kind of request. It overwrites the raw slice.
+// serve dispatches the request the same way as the real front end. It overwrites raw.
 func (c *clientCall) serve(request proto.Message, raw []byte) ([]byte, error) {
 	s := c.life.Server
 	if r, ok := request.(*pb.RangeRequest); s.IsLearner() && !(ok && r.Serializable) {
-		return nil, errDown // clients use another member
+		return nil, errDown // a real client would try another member
 	}
 	switch request.(type) {
 	case *pb.RangeRequest:
@@ -218,8 +218,8 @@ func (c *clientCall) txn(raw []byte) ([]byte, error) {
 	return inFrame(s.Txn)(c.ctx, &r)
 }
 
-// begin starts an asynchronous write. If the write has to wait for capacity, or for its client's
-// login to be applied, this goroutine makes a blocking call instead.
+// begin starts an asynchronous write and waits for its response. It falls back to a blocking call if the write
+// must first wait for free space or for the client's login to be applied.
 func begin[Q interface{ UnmarshalWire([]byte) error }](c *clientCall, raw []byte, q Q, cost int64,
 	begin func(Q, server.Completion) (uint64, error), blocking func(context.Context, Q) ([]byte, error)) ([]byte, error) {
 	if err := q.UnmarshalWire(raw); err != nil {
@@ -246,8 +246,8 @@ func begin[Q interface{ UnmarshalWire([]byte) error }](c *clientCall, raw []byte
 	return blocking(c.ctx, q)
 }
 
-// await waits for the response to an asynchronous request. If the client cancels, await calls Abandon as soon
-// as the member's machine is running. The server must still respond.
+// await waits for the response to an asynchronous request. If the client cancels, Abandon is called as soon as the
+// member's machine is not paused, and the server must still respond.
 func (c *clientCall) await(id uint64) ([]byte, error) {
 	select {
 	case a := <-c.done:

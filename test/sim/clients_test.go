@@ -20,7 +20,7 @@ import (
 	"keelson/internal/testing/consistency"
 )
 
-// load is the set of clients that use a cluster.
+// load is the set of clients that send requests to a cluster.
 type load struct {
 	c       *cluster
 	hurried bool // clients do not pause
@@ -48,7 +48,8 @@ func newLoad(c *cluster, callers, holders int, hurried bool) *load {
 	return l
 }
 
-// newClient adds a client whose operations become part of the record. Only the main goroutine calls it.
+// newClient adds a client whose operations are recorded for the consistency checks. Only the main goroutine may
+// call it.
 func (l *load) newClient() *client {
 	id := len(l.all)
 	k := &client{load: l, id: id, rng: rand.New(rand.NewPCG(l.c.seed, uint64(1000+id))), seen: map[string]int64{}}
@@ -70,14 +71,14 @@ func (l *load) end() (all []consistency.Operation) {
 	return all
 }
 
-// client is one client. It sends each request to one member.
+// client is a simulated client. It sends each request to a single member.
 type client struct {
 	load *load
 	id   int
 	as   identity
 	rng  *rand.Rand
 	n    int              // number of calls made
-	seen map[string]int64 // modification revisions, for compares
+	seen map[string]int64 // last known mod revision of each key, used in transaction compares
 	ops  []consistency.Operation
 }
 
@@ -87,7 +88,7 @@ const (
 	registers   = 5
 )
 
-// call sends requests until the load ends.
+// call sends requests until the workload is stopped.
 func (k *client) call() {
 	for k.load.ctx.Err() == nil {
 		op := k.choose()
@@ -107,7 +108,7 @@ func (k *client) think(rejected bool) {
 	passTime(k.load.ctx, d)
 }
 
-// choose returns the next request. Each value is written only once in a history.
+// choose returns a random request. Every put writes a unique value.
 func (k *client) choose() (op consistency.Operation) {
 	k.n++
 	a := k.rng.IntN(registers)
@@ -178,7 +179,8 @@ func (k *client) doAt(b *node, op *consistency.Operation) {
 			Code:         codeOf(err).String(),
 			Error:        err.Error(),
 		}
-		// A lease that is rejected because of permissions may exist.
+		// A permission or limit error is a definite rejection only for key-value requests. After a lease request
+		// fails with such an error, the lease may still exist.
 		if errors.Is(err, errs.ErrLeaseNotFound) ||
 			(errors.Is(err, errs.ErrPermissionDenied) || errors.Is(err, errs.ErrOverLimit)) && len(op.Then) > 0 {
 			op.Outcome = consistency.Rejected
@@ -206,13 +208,13 @@ func (k *client) remember(op *consistency.Operation) {
 	}
 }
 
-// Errors of requests that reach no member.
+// These errors are returned when a client cannot reach a member.
 var (
 	errDown = errs.New(errs.Unavailable, "sim: connection refused")
 	errGone = errs.New(errs.Unavailable, "sim: connection lost")
 )
 
-// ask calls f with the node's running member, and returns the number of that member's current life.
+// ask calls f with the member process that is running on the node, and returns that process's number.
 func (b *node) ask(ctx context.Context, f func(*life) error) (number int64, err error) {
 	passTime(ctx, time.Duration(b.place%3)*100*time.Microsecond) // latency of the request
 	if !b.pause.pass(ctx) {
@@ -223,7 +225,8 @@ func (b *node) ask(ctx context.Context, f func(*life) error) (number int64, err 
 		return 0, errDown
 	}
 	err = f(l)
-	if !b.pause.pass(ctx) { // the member may have responded, but the client has not received it
+	if !b.pause.pass(ctx) {
+		// The member may have responded, but it was paused before the client received the response.
 		return 0, ctx.Err()
 	}
 	if l.isGone() || b.isDark() {
@@ -232,7 +235,7 @@ func (b *node) ask(ctx context.Context, f func(*life) error) (number int64, err 
 	return l.number, err
 }
 
-// isDark reports whether the machine has lost power but has not noticed yet.
+// isDark reports whether the disk has lost power, even if the member process has not noticed yet.
 func (b *node) isDark() bool {
 	b.c.mu.Lock()
 	disk := b.disk

@@ -13,14 +13,14 @@ import (
 // it is frozen, and all overdue timers fire when it resumes.
 type machineClock struct {
 	mu     sync.Mutex
-	origin time.Time     // the bubble's time when the rate was last set
-	base   time.Duration // time of the bubble when rate was set
+	origin time.Time     // bubble time when the rate was last set
+	base   time.Duration // this clock's monotonic reading at origin
 	rate   float64       // seconds on this clock per second of bubble time
 	jumped time.Duration // sum of all jumps of the wall clock
 	frozen bool
 	late   []func() // timers that came due while the clock was frozen
-	// wallOnly is a planted fault that removes the monotonic reading from times, so that time differences
-	// depend on the wall clock.
+	// wallOnly is an injected bug that strips the monotonic reading from times, so that durations depend on the
+	// wall clock.
 	wallOnly bool
 }
 
@@ -30,7 +30,7 @@ func newMachineClock() *machineClock {
 	return &machineClock{origin: clock.Real{}.Now(), rate: 1}
 }
 
-// monotonicLocked returns the time of the machine since the start of the bubble.
+// monotonicLocked returns the time that has elapsed on this clock since it was created.
 func (c *machineClock) monotonicLocked() time.Duration {
 	return c.base + time.Duration(float64(clock.Real{}.Now().Sub(c.origin))*c.rate)
 }
@@ -47,7 +47,7 @@ func (c *machineClock) Now() time.Time {
 	return stamp(wall, mono)
 }
 
-// jump changes the wall clock.
+// jump moves the wall clock by d without affecting the monotonic clock.
 func (c *machineClock) jump(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -177,7 +177,7 @@ func (t *machineTimer) deliver(arm int) {
 	}
 }
 
-// machineTicker drops the result of Stop, as clock.Ticker requires.
+// machineTicker adapts a timer to clock.Ticker, whose Stop method has no result.
 type machineTicker struct{ t *machineTimer }
 
 func (t machineTicker) C() <-chan time.Time { return t.t.c }

@@ -17,21 +17,21 @@ import (
 	"keelson/internal/ops/backup"
 )
 
-// patience is the time limit for things that a fault-free cluster does within seconds. It is measured in
-// bubble time, so it does not depend on the speed of the machine.
+// patience is the timeout for anything that a healthy cluster does within seconds. It is measured in bubble time,
+// so it does not depend on the speed of the test machine.
 const patience = 90 * time.Second
 
-// cluster is a cluster in one bubble.
+// cluster is a simulated cluster. It runs inside a single synctest bubble.
 type cluster struct {
 	seed    uint64
 	planted plant
-	rng     *rand.Rand // for the main goroutine
+	rng     *rand.Rand // used only by the main goroutine
 	net     *network
 	chaos   *chaos
 	journal *journal
 	start   time.Time
 	lives   atomic.Int64
-	ending  sync.WaitGroup // stopped lives and their goroutines
+	ending  sync.WaitGroup // tracks the goroutines of member processes until they exit
 	locked  bool           // authentication is enabled
 	crowded bool           // see script
 	aim     aim
@@ -67,7 +67,7 @@ func newCluster(seed uint64, members int, planted plant) *cluster {
 	return c
 }
 
-// now returns the nanoseconds since the start, for records.
+// now returns the nanoseconds since the cluster was created. Recorded operations use it as their timestamp.
 func (c *cluster) now() int64 { return int64(clock.Real{}.Now().Sub(c.start)) }
 
 func (c *cluster) problem(format string, args ...any) {
@@ -78,7 +78,7 @@ func (c *cluster) problem(format string, args ...any) {
 	c.problems = append(c.problems, text)
 }
 
-// addNode adds a node for another member.
+// addNode adds a machine for a new member, without starting the member.
 func (c *cluster) addNode(state string) *node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -93,14 +93,15 @@ func (c *cluster) addNode(state string) *node {
 		keyAge: 20 * time.Second,
 	}
 	b.clock.wallOnly = c.planted == leasesByTheWall
-	if isEncrypted(c.seed) && (c.seed/4+uint64(n))%4 > 0 { // one member in four has no key
+	// One member in four runs without encryption.
+	if isEncrypted(c.seed) && (c.seed/4+uint64(n))%4 > 0 {
 		b.addKey()
 	}
 	c.nodes = append(c.nodes, b)
 	return b
 }
 
-// present returns the nodes of all members, running or not.
+// present returns the nodes of all current members, whether or not they are running.
 func (c *cluster) present() (all []*node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -121,11 +122,11 @@ func (c *cluster) some(rng *rand.Rand, n int) (picked []*node) {
 	return picked
 }
 
-// aim selects which members receive the faults in TestWritesGoOn.
+// aim selects which members the faults target.
 type aim int
 
 const (
-	anyone aim = iota // the leader in half of the cases
+	anyone aim = iota // targets the leader at least half of the time
 	leaders
 	followers
 )
@@ -162,7 +163,7 @@ func (c *cluster) leader() (best *life) {
 // glance is the interval for polling.
 const glance = 20 * time.Millisecond
 
-// until waits until f returns true. It returns false if that takes too long.
+// until polls f until it returns true, and reports whether that happened within the given time.
 func (c *cluster) until(within time.Duration, f func() bool) bool {
 	end := c.now() + int64(within)
 	for !f() {
@@ -174,7 +175,7 @@ func (c *cluster) until(within time.Duration, f func() bool) bool {
 	return true
 }
 
-// must is like the until method, but for a condition that a healthy cluster always reaches.
+// must waits for a condition that a healthy cluster always reaches, and records a problem if the wait times out.
 func (c *cluster) must(what string, f func() bool) bool {
 	ok := c.until(patience, f)
 	if !ok {
@@ -196,7 +197,7 @@ func (c *cluster) calm() {
 		c.mu.Unlock()
 		b.clock.run(1)
 		if b.isDamaged() {
-			continue // its repair needs the other members, so it comes last
+			continue // start it last, because its repair needs the other members
 		}
 		c.must("the startup or shutdown of "+b.name+" to end", b.hasEnded)
 		b.revive()
@@ -206,7 +207,7 @@ func (c *cluster) calm() {
 	}
 }
 
-// revive restarts a stopped member on its existing disk, unless its previous life is still shutting down.
+// revive restarts a stopped member on its existing disk, unless its previous process is still shutting down.
 func (b *node) revive() {
 	if !b.hasEnded() {
 		return
@@ -230,7 +231,7 @@ func (b *node) revive() {
 	}
 }
 
-// allServe waits until all members serve.
+// allServe waits until every member is serving clients.
 func (c *cluster) allServe() bool {
 	return c.must("every member to serve", func() bool {
 		for _, b := range c.present() {

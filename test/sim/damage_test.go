@@ -24,7 +24,7 @@ import (
 // that it acknowledged, or refuse to start with an error that says what to do. In a cluster of three it may
 // also catch up from the others or repair itself, as long as it keeps its ID and no write is lost.
 
-// nextSteps lists the instructions that a member's error may give when it refuses to start.
+// nextSteps lists the instructions that a member may give in its error when it refuses to start.
 var nextSteps = []string{
 	"remove this member from the cluster",
 	"restore a snapshot",
@@ -39,12 +39,12 @@ var nextSteps = []string{
 type outcome int
 
 const (
-	whole    outcome = iota // it has every acknowledged write
-	rejected                // an error says what to do next
+	whole    outcome = iota // the member starts and has every acknowledged write
+	rejected                // the member refuses to start, and its error says what to do
 	either                  // either of the two outcomes above
-	// A single member cannot detect that all of its files were replaced with older copies.
-	earlier           // it has the writes that had been acknowledged when the copy was made
-	earlierOrRejected // either the earlier or the rejected outcome
+	// A single-member cluster cannot detect that all of its files were replaced with older copies.
+	earlier           // the member has the writes that were acknowledged before the copy was made
+	earlierOrRejected // the member starts from the older copy or refuses to start
 )
 
 const (
@@ -59,9 +59,10 @@ const (
 	mountedWAL = "fast"
 )
 
-// damage is one row of the damages table.
+// damage describes one way to damage a member's files, and the expected outcomes.
 type damage struct {
-	// checkpoints is how many checkpoints to take before the member stops; each has a copy of the newest data key.
+	// checkpoints is the number of checkpoints to take before the member stops. Each checkpoint holds a copy of
+	// the newest data key.
 	checkpoints int
 
 	name           string
@@ -72,8 +73,9 @@ type damage struct {
 	alone, ofThree outcome
 }
 
-// s.disk is the member's disk at the end. s.old is that disk after half of the writes. s.copied has
-// the directories that were copied while the member ran. s.other is the disk of another member.
+// In the table below, s.disk is the member's disk after it has stopped, and s.old is the same disk after half of
+// the writes. s.copied holds the directories that were copied while the member was running, and s.other is another
+// member's disk.
 var damages = []damage{
 	{name: "nothing", do: func(*scenario) {}},
 	{name: "raft log missing", alone: rejected, ofThree: rejected, do: func(s *scenario) { s.remove(s.walDir()) }},
@@ -179,7 +181,8 @@ var damages = []damage{
 	copyOf("wal", "snap", "revlog"),
 }
 
-// copyOf copies directories one at a time while the member runs.
+// copyOf returns a test case that copies the given directories one at a time while the member is running, and
+// later restores the member from that copy.
 func copyOf(order ...string) damage {
 	return damage{
 		name:    fmt.Sprint("a copy of a running member, ", order),
@@ -190,7 +193,7 @@ func copyOf(order ...string) damage {
 	}
 }
 
-// endings are the ways in which the member stops.
+// endings lists the ways in which a test can stop a member.
 var endings = []struct {
 	name string
 	end  func(*node)
@@ -200,8 +203,8 @@ var endings = []struct {
 	{"power cut", func(b *node) { b.powerCut(memfs.CrashLose) }},
 }
 
-// TestDamage tests every kind of damage, both on a single member and on one member of three. The members use
-// encryption in half of the cases.
+// TestDamage tests every kind of damage, in a single-member cluster and on one member of a three-member cluster.
+// Half of the cases use encryption.
 func TestDamage(t *testing.T) {
 	skipIfShort(t)
 	for _, members := range []int{1, 3} {
@@ -219,8 +222,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// play makes writes, half of them while another member is down. It then damages the member's files and starts
-// all members.
+// play writes to the cluster, with one member down during the second half of the writes. It then damages the
+// target member's files and restarts the stopped members.
 func (d *damage) play(t *testing.T, seed uint64, members int, end func(*node)) {
 	s := newScenario(t, seed, members, d.ownDisk)
 	defer s.end()
@@ -229,7 +232,7 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*node)) {
 	s.stop(s.b)
 	s.old, s.had = s.b.disk.CrashClone(memfs.CrashKeep, 1), s.acked
 	if d.keyring {
-		s.b.keyAge = time.Millisecond // the next startup makes a new data key
+		s.b.keyAge = time.Millisecond // forces a new data key at the next startup
 	}
 	s.revive(s.b)
 	var behind *node
@@ -281,16 +284,16 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*node)) {
 		t.Error("the member started, want it to refuse to start")
 	}
 	if members > 1 {
-		s.write(5) // the others continue
+		s.write(5) // the other members must keep accepting writes
 	}
 	if s.c.journal.count("removed member") > 0 {
 		t.Error("it has lost its ID")
 	}
 }
 
-// TestForceNewCluster checks that any member of a lost cluster can bootstrap a new cluster that has all
-// acknowledged writes and accepts new members. After that, the other old members cannot do the same. The
-// flag is rejected while a majority is available, and may stay set on later restarts.
+// TestForceNewCluster checks that any member of a lost cluster can use --force-new-cluster to bootstrap a new
+// cluster that has all acknowledged writes and accepts new members. The other old members must then be unable to
+// do the same. The flag is rejected while a majority is available, and may stay set on later restarts.
 func TestForceNewCluster(t *testing.T) {
 	skipIfShort(t)
 	for _, e := range endings {
@@ -343,7 +346,7 @@ func forceAll(t *testing.T, members, first int, end func(*node)) {
 	s.grow()
 }
 
-// grow adds a voter.
+// grow adds a voting member and waits for it to catch up.
 func (s *scenario) grow() {
 	s.t.Helper()
 	b := s.c.expect()
@@ -354,15 +357,16 @@ func (s *scenario) grow() {
 	s.c.must("the new member to have every write", func() bool { return b.life.Load().writes() >= int64(s.acked) })
 }
 
-// TestOldDiskElects lets a member with an old copy of its disk and a member that was down elect a
-// leader, while the third member, which has the latest writes, is down. The two cannot detect the loss.
-// The third member must refuse to follow them, with an error that says to keep its files.
+// TestOldDiskElects restores one member from an old copy of its disk and lets it elect a leader together with a
+// member that had been down. Neither can detect that writes were lost. The third member, which has those writes
+// and was down during the election, must refuse to follow the new leader and tell the operator to keep its files.
 func TestOldDiskElects(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newScenario(t, encryptedSeed, 3, false)
 		defer s.end()
-		kill := func(b *node) { b.powerCut(memfs.CrashKill) } // no checkpoint: the others receive entries
+		// Killing a member skips its final checkpoint, so the others catch up from log entries.
+		kill := func(b *node) { b.powerCut(memfs.CrashKill) }
 		s.write(5)
 		s.c.must("a leader", func() bool { s.b = s.follower(); return s.b != nil })
 		kill(s.b)
@@ -418,13 +422,14 @@ type scenario struct {
 	t     *testing.T
 	c     *cluster
 	b     *node
-	acked int // number of acknowledged writes; their keys are k0 and up
-	had   int // number of writes on the disk in the old field
+	acked int // number of acknowledged writes, whose keys are k0, k1 and so on
+	had   int // number of writes acknowledged before the disk was copied
 
 	disk, old, copied, other *memfs.Mem
 }
 
-// These are seeds for clusters of up to three members. Adding one to a seed gives the same encryption setting.
+// These seeds disable and enable encryption in clusters of up to three members. Adding one to either seed keeps
+// its encryption setting.
 const (
 	plainSeed     uint64 = 2
 	encryptedSeed uint64 = 4
@@ -440,7 +445,7 @@ func newScenario(t *testing.T, seed uint64, members int, ownDisk bool) *scenario
 	}
 	s.c.allServe()
 	if members == 1 {
-		// Another cluster with a longer log.
+		// There is no other member, so take the foreign files from a second cluster with a longer log.
 		o := &scenario{t: t, c: newCluster(seed+1, 1, nothing)}
 		o.c.nodes[0].walDir = s.c.nodes[0].walDir
 		o.revive(o.c.nodes[0])
@@ -469,7 +474,7 @@ func (s *scenario) stop(b *node) {
 	s.c.must("an orderly stop", b.hasEnded)
 }
 
-// follower returns a member that does not lead, or the only member.
+// follower returns a follower, or the leader if it is the only member. It returns nil if there is no leader.
 func (s *scenario) follower() *node {
 	l := s.c.leader()
 	if l == nil {
@@ -503,8 +508,7 @@ func (s *scenario) put(key string) (revision int64) {
 	return r.Header.Revision
 }
 
-// settles waits until all members have all acknowledged writes. It returns the error if the damaged
-// member stopped.
+// settles waits until every member has all acknowledged writes. If a member exits instead, its error is returned.
 func (s *scenario) settles(want outcome) (stopped error) {
 	least := int64(s.acked)
 	if want == earlier || want == earlierOrRejected {
@@ -531,7 +535,7 @@ func (s *scenario) settles(want outcome) (stopped error) {
 	return stopped
 }
 
-// isRejected checks that the error says what to do.
+// isRejected checks that err is not nil and tells the operator what to do.
 func (s *scenario) isRejected(err error) {
 	s.t.Helper()
 	if err == nil ||
@@ -583,7 +587,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// copyTree copies a directory. Files may be removed meanwhile.
+// copyTree copies a directory tree, skipping files that are removed during the copy.
 func copyTree(t *testing.T, from, to *memfs.Mem, dir string) {
 	t.Helper()
 	names, err := from.List(dir)
@@ -606,7 +610,7 @@ func copyTree(t *testing.T, from, to *memfs.Mem, dir string) {
 		}
 		must(t, err)
 		b := make([]byte, info.Size)
-		n, err := f.ReadAt(b, 0) // it may have been truncated meanwhile
+		n, err := f.ReadAt(b, 0) // the file may have been truncated since Stat
 		if !errors.Is(err, io.EOF) {
 			must(t, err)
 		}

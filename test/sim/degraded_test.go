@@ -12,7 +12,7 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// runScenario runs f in virtual time on a cluster of three that has some data.
+// runScenario runs f in virtual time on a three-member cluster that already has some data.
 func runScenario(t *testing.T, f func(s *scenario)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScenario(t, plainSeed, 3, false)
@@ -25,7 +25,8 @@ func runScenario(t *testing.T, f func(s *scenario)) {
 func (b *node) isWithdrawn() bool { return b.life.Load().Server.Health.Withdrawn() }
 func (b *node) isFit() bool       { return b.life.Load().Server.Health.Unfit() == "" }
 
-// One disk stays full whatever the member deletes, as if another program took all freed space.
+// TestOneDiskStaysFull checks that a member withdraws while its disk is full and recovers afterward. The disk
+// stays full whatever the member deletes, as if another program took the freed space.
 func TestOneDiskStaysFull(t *testing.T) {
 	skipIfShort(t)
 	for _, role := range []string{"leader", "follower"} {
@@ -46,7 +47,8 @@ func TestOneDiskStaysFull(t *testing.T) {
 	}
 }
 
-// When all disks are full, the members keep their clients and the leader, and deletes work.
+// TestAllDisksFull checks that when every disk is full, no member withdraws, the leader stays the same, and
+// deletes still succeed.
 func TestAllDisksFull(t *testing.T) {
 	skipIfShort(t)
 	runScenario(t, func(s *scenario) {
@@ -56,7 +58,7 @@ func TestAllDisksFull(t *testing.T) {
 		leader := s.c.leader()
 		for i := 0; leader.node.isFit(); i++ {
 			put := &pb.PutRequest{Key: fmt.Append(nil, "filler", i), Value: make([]byte, 100)}
-			_ = leader.carry(context.Background(), identity{}, put, &pb.PutResponse{}) // the last one is rejected
+			_ = leader.carry(context.Background(), identity{}, put, &pb.PutResponse{}) // the last put is rejected
 		}
 		passTime(context.Background(), 10*time.Second)
 		leader = s.c.leader()
@@ -87,7 +89,8 @@ func TestSmallVolumeCatchesUp(t *testing.T) {
 	})
 }
 
-// A follower needs entries that the leader has on disk only, in a file that is damaged.
+// TestLeaderCannotReadOldEntries checks that a follower receives a snapshot if the leader's only copy of the
+// entries it needs is in a damaged file.
 func TestLeaderCannotReadOldEntries(t *testing.T) {
 	skipIfShort(t)
 	for name, damage := range map[string]func(vfs.File, int64) error{
@@ -105,7 +108,7 @@ func TestLeaderCannotReadOldEntries(t *testing.T) {
 				for _, b := range s.c.present() {
 					if b != lagging {
 						s.stop(b)
-						s.revive(b) // its cache of entries is empty now
+						s.revive(b) // the restart empties the entry cache
 					}
 				}
 				s.write(1)

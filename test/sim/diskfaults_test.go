@@ -16,13 +16,13 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// This file has the random faults that take space from a disk or damage synced files.
+// This file contains the random faults that fill a disk or damage files that were already synced.
 //
-// Raft assumes that synced data stays intact, so damage is limited in two ways, within which the
-// cluster still owes its clients every guarantee:
+// Raft assumes that synced data stays intact, so the damage is limited in two ways. Within these limits, the
+// cluster must still keep all of its guarantees:
 //
 //   - Only one member has damaged files at a time, so the others hold a copy of everything.
-//   - The raft log is damaged only before the entry that its durable mark names. Damage after that
+//   - The raft log is damaged only before the last entry known to be durable. Damage after that
 //     entry looks like a write that a power cut interrupted, and no member could detect it.
 
 const (
@@ -30,14 +30,15 @@ const (
 	repairedMessage = "a damaged file is repaired"
 )
 
-// A volume reports whether it holds the named file or directory.
+// A volume represents a file system. It reports whether the named file or directory is on that file system.
 type volume func(name string) bool
 
 func wholeDisk(string) bool        { return true }
 func raftLogDisk(name string) bool { return strings.HasPrefix(name, raftLogDir) }
 func dataDisk(name string) bool    { return !raftLogDisk(name) }
 
-// keepFull lets another program take all free space of a volume, including any that the member frees.
+// keepFull simulates another program that takes all free space on a volume, including any space that the member
+// frees.
 func (b *node) keepFull(v volume) (end func()) {
 	b.c.journal.note("another program keeps a disk of %s full: raft log %v, data %v", b.name, v(raftLogDir), v(dataDir))
 	b.c.mu.Lock()
@@ -51,8 +52,8 @@ func (b *node) keepFull(v volume) (end func()) {
 	}
 }
 
-// shrinkDisk limits the disk to between 8 and 512 MiB. That is many times what a history writes, so
-// the member has no excuse for failing.
+// shrinkDisk limits the disk to between 8 and 512 MiB. That is many times more than a history writes, so the
+// member must keep working.
 func (b *node) shrinkDisk(rng *rand.Rand) {
 	b.c.mu.Lock()
 	defer b.c.mu.Unlock()
@@ -93,7 +94,7 @@ func damageStopped(how corruption) func(*history, *rand.Rand) func() {
 		}
 		if rng.IntN(2) == 0 {
 			b.stop()
-			h.c.until(2*time.Second, b.hasEnded) // other faults may hold up the shutdown
+			h.c.until(2*time.Second, b.hasEnded) // other faults may delay the shutdown
 		} else {
 			cut(rng, b)
 		}
@@ -115,7 +116,8 @@ func (h *history) chooseDamaged(rng *rand.Rand) *node {
 	return b
 }
 
-// allowDamage makes b the member with damaged files. It returns false if another member already is.
+// allowDamage designates b as the one member whose files may be damaged. It returns false if another member has
+// already been designated.
 func (b *node) allowDamage() bool {
 	if other := b.c.damagedNode(); other != nil {
 		return other == b
@@ -126,8 +128,8 @@ func (b *node) allowDamage() bool {
 	return true
 }
 
-// damagedNode returns the member whose files have been damaged, or nil. A member keeps that role until
-// it is replaced, because a repair leaves damage in files that only some startups read.
+// damagedNode returns the member whose files have been damaged, or nil. A member counts as damaged until it is
+// replaced, because even after a repair, damage can remain in files that are read only during some startups.
 func (c *cluster) damagedNode() *node {
 	for _, b := range c.present() {
 		if b.isDamaged() {
@@ -137,7 +139,7 @@ func (c *cluster) damagedNode() *node {
 	return nil
 }
 
-// damageable lists the suffixes of the files that get damaged. Repeating a suffix makes it more likely to be
+// damageable lists the suffixes of the files that may be damaged. Repeating a suffix makes it more likely to be
 // chosen.
 var damageable = []string{".wal", ".wal", ".wal", ".seg", ".seg", ".seg", ".ckpt", ".ckpt", ".idx", ".index",
 	"/scrub", "/keyring"}
@@ -152,7 +154,7 @@ func (b *node) damageFile(rng *rand.Rand, how corruption) {
 	names = slices.DeleteFunc(names, func(n string) bool { return !strings.HasSuffix(n, suffix) })
 	rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	for _, name := range names {
-		content, _ := vfs.ReadFile(synced, name, 1<<30) // on an error the file is skipped
+		content, _ := vfs.ReadFile(synced, name, 1<<30) // an unreadable file is skipped below
 		limit := int64(len(bytes.TrimRight(content, "\x00")))
 		if suffix == ".wal" {
 			limit = lastMarkedEntries(synced)[name].Offset
@@ -163,7 +165,8 @@ func (b *node) damageFile(rng *rand.Rand, how corruption) {
 	}
 }
 
-// corruptLocked returns false if the member has deleted or shortened the file since its last sync.
+// corruptLocked damages a file at the given offset. It returns false if the member has deleted or truncated the
+// file since its last sync.
 func (b *node) corruptLocked(how corruption, name string, offset int64) bool {
 	if err := how.apply(b.disk, name, offset); err != nil {
 		return false
@@ -172,8 +175,8 @@ func (b *node) corruptLocked(how corruption, name string, offset int64) bool {
 	return true
 }
 
-// lastMarkedEntries returns, for each file of the raft log, the position of its last entry that the
-// mark covers. It ignores whatever follows earlier damage.
+// lastMarkedEntries returns, for each raft log file, the position of the last entry that the log's mark shows to
+// be durable. It stops reading at the first damaged record.
 func lastMarkedEntries(disk vfs.FS) map[string]wal.Record {
 	last := map[string]wal.Record{}
 	mark, err := wal.ReadMark(disk, path.Join(snapDir, wal.MarkName))
@@ -204,8 +207,8 @@ func filesBelow(disk vfs.FS, dir string) (files []string) {
 	return files
 }
 
-// resolveDamage runs after all faults have ended. The damaged member must either repair itself, or tell
-// the operator that it cannot, in which case it is replaced.
+// resolveDamage runs after all faults have ended. The damaged member must either repair itself or report that it
+// cannot, in which case the test replaces it.
 func (h *history) resolveDamage() {
 	c := h.c
 	b := c.damagedNode()
@@ -220,7 +223,8 @@ func (h *history) resolveDamage() {
 	var unrepaired []*keelsonv1.Damage
 	resolved := c.must(b.name+" to repair itself or to ask for help", func() bool {
 		c.mu.Lock()
-		if b.exits >= 2 { // the first attempt may have begun during the faults
+		// Wait for a second exit, because the first startup may have begun during the faults.
+		if b.exits >= 2 {
 			failure = b.failure
 		}
 		c.mu.Unlock()
@@ -233,11 +237,11 @@ func (h *history) resolveDamage() {
 			return false
 		}
 		status := l.scrubStatus()
-		// Wait for a scrub that began after the last damage. The member's own schedule will not do,
-		// because its wall clock may have jumped.
+		// Wait for a scrub that began after the last damage. Request the scrub explicitly, because a jump of the
+		// wall clock may have delayed the scheduled one.
 		completed := time.UnixMilli(status.CompleteUnixMs)
 		if completed.Before(since.Add(time.Second)) || completed.After(b.clock.Now()) {
-			_, _ = l.Scrub.ScrubNow(operator.context(context.Background()), nil) // on an error the wait times out
+			_, _ = l.Scrub.ScrubNow(operator.context(context.Background()), nil) // if this fails, the wait times out
 			passTime(context.Background(), time.Second)
 			return false
 		}
@@ -276,7 +280,7 @@ func (l *life) scrubStatus() *keelsonv1.ScrubStatusResponse {
 	return status
 }
 
-// checkNoFalseDamage checks that the scrub found nothing in members whose files were left alone.
+// checkNoFalseDamage checks that the scrub reported no damage on members whose files were never damaged.
 func (c *cluster) checkNoFalseDamage() {
 	for _, b := range c.present() {
 		l := b.life.Load()
@@ -289,8 +293,8 @@ func (c *cluster) checkNoFalseDamage() {
 	}
 }
 
-// TestRandomDamage plays histories in which damage is frequent, until both the scrub and the repair
-// of a whole member have had work to do.
+// TestRandomDamage runs histories with frequent damage until it has seen both kinds of repair: the scrub rewriting
+// a file, and a member restoring itself from the leader's snapshot.
 func TestRandomDamage(t *testing.T) {
 	skipIfShort(t)
 	only := []string{"bit flip in a running member", "truncation in a running member", "bit flip in a stopped member",

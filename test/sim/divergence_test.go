@@ -22,8 +22,9 @@ import (
 	"keelson/internal/storage/datadir"
 )
 
-// TestDivergence checks that a member that applies one key differently and cannot repair itself withdraws within
-// ten seconds, and at once after a restart. It gives up the leadership, and the others keep accepting writes.
+// TestDivergence makes one member apply a write differently, with no way to repair itself. The member must
+// withdraw within ten seconds, and again right after a restart. It must also give up the leadership, so that the
+// others keep accepting writes.
 func TestDivergence(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -32,7 +33,7 @@ func TestDivergence(t *testing.T) {
 		s.write(100)
 		s.c.must("a follower", func() bool { s.b = s.follower(); return s.b != nil })
 		s.stop(s.b)
-		s.write(100) // it is too far behind for the raft log
+		s.write(100) // the stopped member will now need a snapshot
 		s.revive(s.b)
 		s.allEqual(25 * time.Second)
 
@@ -95,7 +96,8 @@ func (s *scenario) diverge(victims ...base.MemberID) {
 	tamper(nil)
 }
 
-// restartingScenario returns a cluster whose members stop for a repair. s.b is a follower.
+// restartingScenario returns a cluster whose members exit when they need a repair, expecting to be restarted. It
+// sets s.b to a follower.
 func restartingScenario(t *testing.T, members int) *scenario {
 	s := &scenario{t: t, c: newCluster(plainSeed, members, nothing)}
 	for _, b := range s.c.present() {
@@ -160,8 +162,8 @@ func TestDivergenceRepaired(t *testing.T) {
 	}
 }
 
-// TestDivergenceStays checks that if no repair is possible, no member stops and writes go on. Members withdraw
-// only if a majority outvotes them.
+// TestDivergenceStays checks that when no repair is possible, every member keeps running and writes continue. A
+// diverged member withdraws only if a majority of the members agree with each other.
 func TestDivergenceStays(t *testing.T) {
 	skipIfShort(t)
 	for _, c := range []struct{ members, differ, down int }{{2, 1, 0}, {3, 2, 0}, {3, 1, 1}, {5, 2, 0}} {
@@ -197,8 +199,8 @@ func TestDivergenceStays(t *testing.T) {
 	}
 }
 
-// allEqual waits, up to the given time limit, until each member has confirmed that its data matches the other
-// members'.
+// allEqual waits, up to the given time limit, until every member has confirmed that its data matches that of the
+// others.
 func (s *scenario) allEqual(within time.Duration) {
 	s.t.Helper()
 	start := map[*node]time.Time{}
@@ -217,8 +219,9 @@ func (s *scenario) allEqual(within time.Duration) {
 	}
 }
 
-// TestCopyIsNoWitness checks that a member that got a snapshot from a diverged leader does not outvote the correct
-// member, even after restarts. If it got the snapshot before the divergence, it does outvote the leader.
+// TestCopyIsNoWitness checks that a member whose data came from a diverged leader's snapshot does not count as a
+// vote against the correct member, even after restarts. If the member received the snapshot before the divergence,
+// its vote does count, and the diverged member is outvoted.
 func TestCopyIsNoWitness(t *testing.T) {
 	skipIfShort(t)
 	for _, copiedBefore := range []bool{false, true} {
@@ -232,7 +235,7 @@ func TestCopyIsNoWitness(t *testing.T) {
 				bad, copied := others[0], others[1]
 				victim := bad.life.Load().ID()
 				s.stop(copied)
-				s.write(100) // it is too far behind for the raft log
+				s.write(100) // the stopped member will now need a snapshot
 				var want []base.MemberID
 				if copiedBefore {
 					s.revive(copied)
@@ -259,7 +262,7 @@ func TestCopyIsNoWitness(t *testing.T) {
 				if copiedBefore {
 					s.stop(copied)
 					s.write(100)
-					s.revive(copied) // a new copy does not undo the verdict
+					s.revive(copied) // receiving another snapshot must not change the verdict
 					passTime(t.Context(), 25*time.Second)
 					s.wantWithdrawn(want...)
 					must(t, good.life.Load().Server.HashCheck.CheckWitnesses(t.Context(), victim))

@@ -1,83 +1,90 @@
 // Package sim runs whole clusters in one process, with faulty disks, networks and clocks, and
-// checks what their clients see. A seed decides the faults. The package has only tests.
+// checks what their clients see. One run is called a history, and a seed determines its faults.
+// The package contains only tests.
 //
-// # What is real
+// # What is simulated
 //
-// The members run internal/app without its client listeners: replica, raft log,
-// revision log, checkpoints, server, watches, and the peer port with its HTTP. These parts are
+// The members run the real internal/app, except for its client listeners. That includes the replica,
+// raft log, revision log, checkpoints, server, watches, and the HTTP peer port. These parts are
 // simulated:
 //
-//	drive_test.go     the disk: memfs.Mem. A power cut loses or damages data that is not
-//	                  synced. The disk can be full or return errors. Syncs of the raft log
-//	                  take time and can stall
-//	diskfaults_test.go
-//	                  small disks, disks that another program keeps full, and damaged files
-//	network_test.go   connections between members: delayed, closed, one-way, silent
-//	messages_test.go  raft messages: lost, repeated, late
-//	clock_test.go     a clock for each member. The wall clock can jump while the monotonic
-//	                  clock continues, as on a real machine. The clock can run slower, or be
-//	                  frozen with the machine
+//	drive_test.go       The disk, a memfs.Mem. A power cut loses or damages unsynced data. The disk
+//	                    can be full or return errors. Raft log syncs take time and can stall.
+//	diskfaults_test.go  Small disks, disks that another program keeps full, and damaged files.
+//	network_test.go     Connections between members, which can be delayed or closed, or lose data
+//	                    in one or both directions.
+//	messages_test.go    Raft messages, which can be lost, duplicated or delayed.
+//	clock_test.go       A clock for each member. The wall clock can jump while the monotonic clock
+//	                    continues, as on a real machine. The clock can also run slow or be frozen.
+//	backups_test.go     An external backup bucket that fails occasionally. Only some tests use it.
 //
-// Some tests have backups: backups_test.go has a bucket outside of all members, which fails now and then.
-//
-// Clients take the same paths as a real connection, but without encoding frames: requests are
-// handled inline, asynchronously, or on a goroutine (calls_test.go). Watches are served from a
-// ready list (pump_test.go). In every third history authentication is enabled (users_test.go). In half
-// of them most members encrypt their files (encryption_test.go).
+// Client requests take the same paths as on a real connection, but without HTTP/2 framing: they are
+// handled inline, asynchronously, or in their own goroutine (calls_test.go). Watches are served from a
+// ready list (pump_test.go). Authentication is enabled in every third history (users_test.go). In half
+// of all histories, most members encrypt their files (encryption_test.go).
 //
 // # Time
 //
 // A history runs in a testing/synctest bubble. Time advances only when all goroutines are blocked, and
 // then jumps to the next timer. Half a minute therefore takes half a second of CPU time, and timeouts
 // do not depend on the machine's load. A goroutine that waits for a mutex does not count as blocked,
-// so code that sleeps must not hold a mutex that others need (see drive). A history that hangs without
-// using the CPU indicates that some code breaks this rule.
+// so code that sleeps must not hold a mutex that others need (see drive_test.go). If a history hangs
+// without using the CPU, some code is breaking this rule.
 //
-// # What the seed decides
+// # What the seed determines
 //
-// The seed decides the faults with their times, members and parameters; the requests of the clients
-// and their pauses; which unsynced bytes survive a power cut; and the delay of each message. In
-// "make sim" it also decides the order of goroutines, of select cases and of maps, so a history
-// replays exactly (replay_test.go). A plain "go test" leaves those to the Go runtime, so two runs of
-// a seed are only similar.
+// The seed determines the faults, including their timing, targets and parameters. It also determines
+// the clients' requests and pauses, which unsynced bytes survive a power cut, and the delay of each
+// message. Under "make sim" it even determines goroutine scheduling, the choice among select cases and
+// map iteration order, so a history replays exactly (replay_test.go). A plain "go test" leaves those to
+// the Go runtime, so two runs of a seed are similar but not identical.
 //
-// # A history
+// # The phases of a history
 //
-//	boot    three or five members, five clients for keys, two for leases, and a watcher of
-//	        all keys on each member
-//	rounds  each has one to three faults of the table in faults_test.go, which overlap. After
-//	        most rounds all faults end and writes must be acknowledged. After the others the
-//	        next round starts at once
-//	outage  a fault of a minority stays in place while the other members must serve
-//	        (liveness_test.go)
-//	finish  all faults are repaired, clients stop, leases expire. After a last write all
-//	        members must be equal: HashKV, indexes, term, and the content of a checkpoint.
-//	        Conversions to other encryption must be complete
-//	check   package consistency
+//	boot    Three or five members start. Five clients use keys, two clients use leases, and each
+//	        member has a watcher for all keys.
+//	rounds  Each round injects one to three overlapping faults from faults_test.go. Usually the
+//	        cluster must then recover and acknowledge writes, but sometimes the next round starts
+//	        immediately.
+//	outage  A minority of the members stays faulty, and the rest must keep serving
+//	        (liveness_test.go).
+//	finish  All faults end, the clients stop, and the leases expire. After a final write, all
+//	        members must agree on HashKV, raft indexes, term and checkpoint contents. Any
+//	        re-encryption must be complete.
+//	check   Package consistency checks the recorded operations.
 //
-// The final history, with which package consistency compares everything, is combined from the events of all
-// watchers, because compactions remove it from the members. Compactions are requested only up to a
-// revision that some watcher has received.
+// Package consistency needs the complete sequence of changes, which the members no longer have after
+// a compaction. The sequence is therefore merged from the events of all watchers, and the simulation
+// compacts only up to a revision that at least one watcher has received.
 //
 // # What is checked
 //
-// Package consistency checks that each key is linearizable, that each acknowledged write is at its
-// revision and that there are no other changes, that results are not stale, that watches have no
-// gaps and no duplicates, that leases do not expire early whatever the clocks do, and that all
-// members are equal at the end. In addition: a member starts after every power cut. It does not
-// stop on its own unless its disk failed. No term has two leaders. Writes are acknowledged after the
-// faults, and during each one that leaves a majority (TestWritesGoOn). Members can be added,
-// promoted and removed within a time limit.
+// Package consistency checks that:
 //
-// Clocks never run faster: leases are measured by the leader's monotonic clock, and a fast clock
-// would end them early. messages_test.go does not repeat proposals: connections do not do that, and
-// a repeated proposal is a second entry.
+//   - the operations on each key are linearizable, and no result is stale;
+//   - each acknowledged write appears at its revision, and there are no unexplained changes;
+//   - watches have no gaps or duplicates;
+//   - leases do not expire early, whatever the clocks do;
+//   - all members have the same state at the end.
+//
+// The simulation itself checks that:
+//
+//   - a member starts after every power cut, and never exits on its own unless its disk failed;
+//   - no term has two leaders;
+//   - writes are acknowledged after the faults end, and during any fault that leaves a majority
+//     intact (TestWritesGoOn);
+//   - members can be added, promoted and removed within a time limit.
+//
+// Two faults are deliberately left out. Clocks never run fast, because leases are measured by the
+// leader's monotonic clock and would expire early. Proposals are never duplicated, because a real
+// connection does not duplicate them and the copy would become a second log entry.
 //
 // # Commands
 //
-//	go test ./test/sim   a few short histories
-//	make sim TIME=10m        as many as possible in that time
-//	make sim SEED=7          an exact replay of one history; a failure prints this
+//	go test ./test/sim    run a few short histories
+//	make sim TIME=10m     run as many histories as possible in ten minutes
+//	make sim SEED=7       replay one history exactly (a failing test prints this command)
 //
-// Flags: sim_test.go. TestPlantedFaultsAreFound plants faults that the checks must find.
+// The flags are defined in sim_test.go. TestPlantedFaultsAreFound injects bugs to verify that the
+// checks find them.
 package sim

@@ -13,17 +13,17 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// syncTime is the longest that a sync of the raft log takes when there are no faults.
+// syncTime is the maximum duration of a raft log sync when no fault is active.
 const syncTime = 2 * time.Millisecond
 
 var errBroken = errors.New("sim: input/output error")
 
-// drive is the disk for one life of a member. Syncing the raft log takes time, and with faults it may
-// be slow or never finish. All other calls are instantaneous. Bubble time does not advance while a
-// goroutine waits for a mutex, so a call that takes time must not hold a lock that other goroutines need.
+// drive is the disk as seen by one member process. Syncing the raft log takes time, and under faults it may be
+// slow or never finish. All other calls are instantaneous. Bubble time does not advance while a goroutine waits
+// for a mutex, so a call that takes time must not hold a lock that other goroutines need.
 type drive struct {
 	vfs.FS
-	fault *memfs.Faulty // used by the FS field
+	fault *memfs.Faulty // injects errors underneath the embedded FS
 	held  gate
 
 	mu   sync.Mutex
@@ -101,9 +101,10 @@ func (d *drive) letGo() {
 	d.held.open()
 }
 
-// breakLog makes calls for the raft log fail.
+// breakLog makes the given operation fail on raft log files.
 func (d *drive) breakLog(op memfs.Op) {
-	for _, name := range []string{"*.wal", "*.tmp"} { // open files keep their first name
+	// An open file is matched by its original name, so include *.tmp.
+	for _, name := range []string{"*.wal", "*.tmp"} {
 		d.fault.Inject(memfs.Rule{Op: op, Name: name, Err: errBroken})
 	}
 }

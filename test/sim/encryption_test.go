@@ -18,15 +18,15 @@ import (
 	"keelson/internal/testing/consistency"
 )
 
-// In half of the histories most members encrypt their files. Faults change their keys, and switch
+// In half of the histories, most members encrypt their files. Some faults change the members' keys or turn
 // encryption on and off.
 
 // isEncrypted reports whether members may have a key in the history with this seed. Consecutive seeds cover
 // every combination of encryption and cluster size.
 func isEncrypted(seed uint64) bool { return seed%4 < 2 }
 
-// keyIn looks up an environment variable for any member. Each variable holds one key, whose ID is the
-// variable's name. The exceptions are the KEELSON_ variables, which the programs would read as settings.
+// keyIn is the simulated os.Getenv for all members. Every variable holds an encryption key whose ID is the
+// variable's name, except for the KEELSON_ variables, which are empty because they would be read as settings.
 func keyIn(variable string) string {
 	if strings.HasPrefix(variable, "KEELSON_") {
 		return ""
@@ -82,9 +82,9 @@ func rotateKeys(h *history, rng *rand.Rand) (end func()) {
 	return nil
 }
 
-// searchLocked reports a problem if a member with encryption enabled writes plaintext. A segment that was
-// started without encryption may get a plaintext sidecar, because the sidecar's keys are in the segment
-// anyway.
+// searchLocked installs a hook that reports a problem if a member with encryption enabled writes plaintext.
+// Sidecar files are exempt, because a segment that was created without encryption may get a plaintext sidecar,
+// which reveals no keys beyond those in the segment.
 func (b *node) searchLocked() {
 	if !b.encrypts() {
 		b.disk.OnWrite(nil)
@@ -97,8 +97,8 @@ func (b *node) searchLocked() {
 	})
 }
 
-// converted waits until the otherwise idle members have rewritten every file whose encryption is outdated.
-// After that, no file of a member with encryption enabled may contain a plaintext key.
+// converted waits until the idle members have rewritten every file whose encryption is outdated. It then checks
+// that no member with encryption enabled has a client's key in plaintext on its disk.
 func (c *cluster) converted() {
 	if !isEncrypted(c.seed) {
 		return
@@ -126,7 +126,7 @@ func (c *cluster) converted() {
 	}
 }
 
-// search reports the files below a directory that have a key in plaintext.
+// search reports each file under dir that contains a client's key in plaintext.
 func (b *node) search(dir string) {
 	names, err := b.disk.List(dir)
 	for _, name := range names {
@@ -145,7 +145,8 @@ func (b *node) search(dir string) {
 			b.c.problem("%s is encrypted, and %s has plaintext", b.name, name)
 		}
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // deleted meanwhile
+	// The member may delete files during the search.
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		b.c.problem("%s: %v", b.name, err)
 	}
 }

@@ -11,12 +11,12 @@ import (
 	"keelson/internal/testing/consistency"
 )
 
-// fault is one kind of fault. Starting a fault takes effect immediately and returns a function that ends it,
-// or nil if cluster.calm ends it. Several faults may be active at the same time.
+// fault is one kind of fault. Its begin function injects the fault immediately and returns a function that ends
+// it, or nil if the fault can be left until all faults are cleared. Several faults may be active at the same time.
 type fault struct {
 	name   string
 	weight int
-	writes writes // when no other fault is active
+	writes writes // assumes that no other fault is active
 	begin  func(h *history, rng *rand.Rand) (end func())
 }
 
@@ -28,12 +28,12 @@ const (
 	mayStop writes = false
 )
 
-// crashMode returns a random mode for unsynced data.
+// crashMode picks at random what a crash does to unsynced data.
 func crashMode(rng *rand.Rand) memfs.CrashMode {
 	return [...]memfs.CrashMode{memfs.CrashRandom, memfs.CrashLose, memfs.CrashRandom, memfs.CrashKill}[rng.IntN(4)]
 }
 
-// cut cuts the power of some machines at the same time.
+// cut powers off the given machines simultaneously.
 func cut(rng *rand.Rand, nodes ...*node) (end func()) {
 	for _, b := range nodes {
 		b.c.mu.Lock()
@@ -185,7 +185,7 @@ var faults = []fault{
 		return h.c.either(rng).keepFull([]volume{wholeDisk, raftLogDisk, dataDisk}[rng.IntN(3)])
 	}},
 	{"small disk", 2, goOn, func(h *history, rng *rand.Rand) func() {
-		h.c.either(rng).shrinkDisk(rng) // for the rest of the history
+		h.c.either(rng).shrinkDisk(rng) // lasts for the rest of the history
 		return nil
 	}},
 	{"bit flip in a running member", 3, goOn, damageRunning(flipBit)},
@@ -255,7 +255,7 @@ func moveLeader(h *history, rng *rand.Rand) (end func()) {
 		if l := h.c.leader(); l != nil && to != nil {
 			ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 			defer cancel()
-			// It may have lost the leadership already, or the other member may be down.
+			// An error is acceptable, because the leader may have changed or the target may be down.
 			_, err := l.Server.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(to.ID())})
 			h.c.journal.note("leadership from %s to %s: %v", l.node.name, to.node.name, err)
 		}
@@ -263,7 +263,7 @@ func moveLeader(h *history, rng *rand.Rand) (end func()) {
 	return nil
 }
 
-// compact compacts history that some watcher has received.
+// compact compacts up to a revision that at least one watcher has already received.
 func compact(h *history, rng *rand.Rand) (end func()) {
 	b := h.c.some(rng, 1)[0]
 	at, physical := max(1, h.watchers.farthest()-rng.Int64N(100)), rng.IntN(2) == 0
@@ -306,7 +306,7 @@ func (h *history) on(w weather, links ...link) (end func()) {
 	return func() { h.c.net.heal(links...) }
 }
 
-// from returns the links from one node to others.
+// from returns the links from b to every other node.
 func (c *cluster) from(b *node) (links []link) {
 	for _, other := range c.present() {
 		if other != b {

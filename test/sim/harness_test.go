@@ -13,7 +13,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// TestStampedTimes checks that the results of stamp behave like times of the system's clock.
+// TestStampedTimes checks that the simulated clock's times behave like those from the system clock.
 func TestStampedTimes(t *testing.T) {
 	wall := time.Date(2026, 2, 3, 4, 5, 6, 7, time.UTC)
 	a, b := stamp(wall, time.Second), stamp(wall.Add(-time.Hour), 3*time.Second)
@@ -65,7 +65,7 @@ func TestMachineClock(t *testing.T) {
 		}
 		stopped.Stop()
 		c.thaw()
-		<-tick.C() // one tick for all that were due
+		<-tick.C() // all missed ticks are coalesced into one
 		select {
 		case <-tick.C():
 			t.Error("it ticks twice at once")

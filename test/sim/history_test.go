@@ -17,30 +17,32 @@ import (
 	"keelson/internal/testing/consistency"
 )
 
-// history is one run of a cluster: rounds of faults while clients send requests, then repairs and
-// the checks.
+// history is one simulation run. Clients send requests during several rounds of faults, after which the cluster
+// recovers and the results are checked.
 type history struct {
 	c        *cluster
 	load     *load
 	watchers *watchers
-	jobs     sync.WaitGroup // started by the faults of a round
+	jobs     sync.WaitGroup // background work started by faults
 	changing atomic.Bool    // a member is being added or removed
-	taking   atomic.Bool    // permissions of clients are revoked
-	without  []period       // when clients had no permissions; owned by the job that revokes them
+	taking   atomic.Bool    // the clients' permissions are being revoked
+	// These are the periods in which clients had no permissions. The job that revokes the permissions owns the
+	// slice.
+	without []period
 
 	compacted []consistency.Compaction // owned by the main goroutine
 	mayDamage bool                     // see script.damage
 }
 
-// script has the parameters of a history.
+// script holds the parameters of a history.
 type script struct {
 	seed    uint64
 	members int
 	steps   int
 	planted plant
 	only    []string // names of the faults to use; empty means all
-	// The aim field, if set, replaces the rounds. Each fault that leaves a majority intact then runs once, on
-	// its own, and writes must be acknowledged while it lasts.
+	// Targeting the leader or the followers replaces the random rounds. Each fault that leaves a majority intact
+	// then runs once, on its own, and writes must be acknowledged while it lasts.
 	aim aim
 	// hurried is how long clients send requests without pausing.
 	hurried time.Duration
@@ -49,17 +51,17 @@ type script struct {
 	// backups is the bucket that receives backups, which are compared with the history at the end. If it is
 	// nil, no backups are taken.
 	backups *bucket
-	// damage allows the faults that damage files. Histories without them keep the stricter checks
-	// that no member exits or finds damage.
+	// damage enables the faults that damage files. Histories without those faults are checked more strictly: no
+	// member may exit or find damage.
 	damage bool
-	// outages lists the permanent faults that follow the rounds, each on a different member. The aim field
-	// chooses the first member.
+	// outages lists the permanent faults that follow the rounds. Each affects a different member, and the first
+	// member is chosen like the target of any other fault.
 	outages []outage
-	// twice plays the history a second time and compares the two runs, if the build supports exact replay.
+	// twice runs the history a second time and compares the two runs, if the build supports exact replay.
 	twice bool
 }
 
-// play runs the history, in a bubble, and returns what was recorded.
+// play runs the history and returns what was recorded. It must be called inside a synctest bubble.
 func (s script) play() (*consistency.Record, *journal) {
 	c := newCluster(s.seed, s.members, s.planted)
 	c.crowded = s.crowded
@@ -70,7 +72,9 @@ func (s script) play() (*consistency.Record, *journal) {
 	}
 	for _, b := range c.present() {
 		if s.damage && c.rng.IntN(2) == 0 {
-			b.disk = memfs.NewMemWithoutMap() // a simulated mapping is a copy, which hides damage from reads
+			// Disable mmap, because a simulated mapping is a copy of the file and would hide the damage from
+			// reads.
+			b.disk = memfs.NewMemWithoutMap()
 		}
 		if err := b.start(context.Background()); err != nil {
 			c.problem("%s does not start: %v", b.name, err)
@@ -121,7 +125,7 @@ func (s script) choose(rng *rand.Rand) fault {
 	return may[rng.IntN(len(may))]
 }
 
-// moment is the time of an event in a round.
+// moment is an action that is scheduled at some time during a round.
 type moment struct {
 	at time.Duration
 	do func()
@@ -191,7 +195,7 @@ func (h *history) singly(s script) {
 	}
 }
 
-// job runs f on a new goroutine and returns a channel that is closed when f returns.
+// job runs f in a new goroutine and returns a channel that is closed when f returns.
 func (h *history) job(f func()) <-chan struct{} {
 	done := make(chan struct{})
 	h.jobs.Go(func() {
@@ -201,7 +205,7 @@ func (h *history) job(f func()) <-chan struct{} {
 	return done
 }
 
-// every calls f at an interval until stop is called.
+// every calls f at the given interval until stop is called.
 func (h *history) every(interval time.Duration, f func()) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := h.job(func() {
@@ -215,11 +219,11 @@ func (h *history) every(interval time.Duration, f func()) (stop func()) {
 	}
 }
 
-// settle ends all faults and waits until every member serves with intact files.
+// settle ends all faults and waits until every member is serving and any damage has been resolved.
 func (h *history) settle() bool {
 	h.c.calm()
 	h.jobs.Wait()
-	h.c.calm() // for members that were started by a job after the first call
+	h.c.calm() // again, for members that a job started in the meantime
 	h.resolveDamage()
 	return h.c.allServe()
 }
@@ -267,7 +271,7 @@ func (h *history) finish(rec *consistency.Record) {
 	rec.Final = final(rec.Watches, rec.FinalRev)
 }
 
-// giveUp ends a history that has failed already. Waiting for goroutines could take forever.
+// giveUp ends a history that has already failed. It skips the final checks, which might wait forever.
 func (h *history) giveUp(rec *consistency.Record) {
 	h.c.calm()
 	h.jobs.Wait()

@@ -8,8 +8,7 @@ import (
 	"keelson/internal/testing/consistency"
 )
 
-// plant is a fault that is deliberately planted in the member or the simulation, and that the checks must
-// find.
+// plant is a bug that is deliberately injected into a member or the simulation, to prove that the checks find it.
 type plant string
 
 const (
@@ -22,7 +21,7 @@ const (
 	everybodyIsRoot   plant = "clients that are taken for root"
 )
 
-// disk returns the FS for the member.
+// disk returns the file system that a member uses when this bug is injected.
 func (p plant) disk(fs vfs.FS) vfs.FS {
 	if p == disksThatLie {
 		return lyingFS{fs}
@@ -55,14 +54,14 @@ type lyingFile struct{ vfs.File }
 func (lyingFile) Sync() error     { return nil }
 func (lyingFile) SyncData() error { return nil }
 
-// TestPlantedFaultsAreFound checks that for each planted fault the checks report an expected problem in some
-// history.
+// TestPlantedFaultsAreFound checks that each injected bug causes an expected problem to be reported in at least
+// one history.
 func TestPlantedFaultsAreFound(t *testing.T) {
 	skipIfShort(t)
 	for _, p := range []struct {
 		plant plant
 		only  []string
-		says  []string // one of these problems
+		says  []string // the report must contain one of these texts
 	}{
 		{disksThatLie, []string{"power cut of all"},
 			[]string{"not linearizable", "no operation did", "stale: ", "should be", "does not start", "stopped by itself"}},

@@ -19,7 +19,7 @@ type journal struct {
 	enc   zapcore.Encoder
 
 	mu      sync.Mutex
-	lines   []string // the newest
+	lines   []string // the most recent log lines
 	plan    []string // all faults and restarts
 	said    map[string]int
 	leaders map[uint64]string // by term
@@ -84,7 +84,7 @@ func (j *journal) count(message string) int {
 	return j.said[message]
 }
 
-// newestTerm returns the last term with a leader.
+// newestTerm returns the highest term that had a leader.
 func (j *journal) newestTerm() (term uint64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -101,7 +101,7 @@ func (j *journal) anotherCluster() {
 	clear(j.leaders)
 }
 
-// journalCore is the logger of one member.
+// journalCore is a zapcore.Core that writes one member's log to the journal.
 type journalCore struct {
 	j    *journal
 	name string

@@ -11,7 +11,7 @@ import (
 	"keelson/internal/testing/consistency"
 )
 
-// leasePrefix is the prefix of keys with a lease.
+// leasePrefix is the prefix of the keys that are attached to leases.
 const leasePrefix = "l/"
 
 // holdLeases grants leases, attaches keys, renews the leases for a while, and then revokes them or
@@ -43,7 +43,7 @@ func (k *client) holdLeases() {
 	}
 }
 
-// hang attaches two keys to a lease, in one txn or one at a time.
+// hang attaches two keys to a lease, either in one transaction or one at a time.
 func (k *client) hang(lease int64) {
 	var steps []consistency.Step
 	for _, x := range []string{"a", "b"} {

@@ -22,16 +22,16 @@ import (
 	"keelson/internal/testing/consistency"
 )
 
-// The rounds of a history check safety, and that the cluster recovers once their faults end. That
-// cannot reveal a cluster that merely waits for a fault to end, so this file checks liveness: a fault
-// of a minority stays in place, and the other members must serve in spite of it.
+// Each round of a history checks that the cluster is safe and that it recovers once the faults end. A cluster that
+// stalls until the faults end would pass those checks. This file therefore checks liveness: a minority of the
+// members stays faulty, and the rest must keep serving.
 
 const (
 	// outageTime is how long the healthy members are observed. It is long enough to use up the space
 	// that a member has preallocated.
 	outageTime = 20 * time.Second
-	// maxDowntime is how long the requests at one healthy member may be held up in total. A limit on
-	// the total also catches a cluster that serves only now and then.
+	// maxDowntime limits the total time for which requests to one healthy member may be delayed. Limiting the
+	// total also catches a cluster that serves only intermittently.
 	maxDowntime = 12 * time.Second
 	// promptTime is the longest that a request may take without counting as downtime.
 	promptTime = 500 * time.Millisecond
@@ -41,14 +41,14 @@ const (
 	restartDelay = 2 * time.Second
 )
 
-// An outage is a fault of one member that does not end until liveness has been checked.
+// An outage is a fault that affects one member and lasts until liveness has been checked.
 type outage struct {
 	name string
-	// begin starts the fault on member b. If the fault needs a second member, it uses the "other" argument.
-	// The returned function may be nil if cluster.calm is enough to end the fault.
+	// begin injects the fault into member b. A fault that involves two members also uses the second node. The
+	// returned function ends the fault, and may be nil if clearing all faults is enough.
 	begin func(h *history, rng *rand.Rand, b, other *node) (end func())
-	// excused is the number of members that need not serve: 1 excuses member b, and 2 also excuses the other
-	// member.
+	// excused is the number of members that are allowed to stop serving: 0 for none, 1 for b, or 2 for both b and
+	// the second node.
 	excused int
 }
 
@@ -87,7 +87,7 @@ var outages = []outage{
 	{"damaged entry that a follower needs", damageNeededEntry, 1},
 }
 
-// diskOutages leave the member running and connected, but unable to write.
+// diskOutages names the outages that leave a member running and connected, but unable to write.
 var diskOutages = []string{
 	"disk stalled forever", "whole disk full forever", "raft log disk full forever", "data disk full forever",
 }
@@ -103,8 +103,8 @@ func fullForever(name string, v volume) outage {
 	}, 1}
 }
 
-// snapshotOntoSmallDisk lets a member with a small disk fall so far behind that it needs a snapshot.
-// The disk is large enough for that, so the member must serve like any other.
+// snapshotOntoSmallDisk makes a member with a small disk fall so far behind that it needs a snapshot. The snapshot
+// fits on the disk, so the member must serve like any other.
 func snapshotOntoSmallDisk(h *history, rng *rand.Rand, b, _ *node) (end func()) {
 	b.shrinkDisk(rng)
 	reconnect := h.on(weather{shut: true}, h.c.around(b)...)
@@ -113,7 +113,7 @@ func snapshotOntoSmallDisk(h *history, rng *rand.Rand, b, _ *node) (end func()) 
 	return nil
 }
 
-// damageForever simulates a dying disk, which soon exceeds the number of repairs that a member allows.
+// damageForever simulates a dying disk, which soon needs more repairs than a member is willing to make.
 func damageForever(h *history, rng *rand.Rand, b, _ *node) (end func()) {
 	if !b.allowDamage() {
 		return nil
@@ -127,8 +127,8 @@ func damageForever(h *history, rng *rand.Rand, b, _ *node) (end func()) {
 	})
 }
 
-// damageNeededEntry damages an entry that member b has only on disk and that the other member lacks. If b was
-// the leader, it is the leader again by the time the other member asks for the entry.
+// damageNeededEntry damages an entry that b has only on disk and that a disconnected member still needs. If b was
+// the leader, it is made leader again before the other member reconnects.
 func damageNeededEntry(h *history, _ *rand.Rand, b, other *node) (end func()) {
 	if !b.allowDamage() {
 		return nil
@@ -137,7 +137,7 @@ func damageNeededEntry(h *history, _ *rand.Rand, b, other *node) (end func()) {
 	leader := c.leader()
 	reconnect := h.on(weather{shut: true}, c.around(other)...)
 	h.awaitWrites(3)
-	b.stop() // a restart empties the cache of entries
+	b.stop() // a restart empties the entry cache
 	c.must("the shutdown of "+b.name, b.hasEnded)
 	b.revive()
 	c.must("the startup of "+b.name, b.hasEnded)
@@ -156,7 +156,7 @@ func damageNeededEntry(h *history, _ *rand.Rand, b, other *node) (end func()) {
 			if now != nil && now != l {
 				ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 				defer cancel()
-				_, _ = now.Server.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(l.ID())}) // retried
+				_, _ = now.Server.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(l.ID())}) // retried on failure
 			}
 			return now == l
 		})
@@ -170,13 +170,13 @@ func (h *history) awaitWrites(n int64) {
 	h.c.must(fmt.Sprint(n, " more writes"), func() bool { return h.load.wrote.Load() >= want })
 }
 
-// endure starts the outages of a script in a healthy cluster and checks liveness while they last.
+// endure waits for the cluster to be healthy, starts the script's outages, and checks liveness while they last.
 func (h *history) endure(s script) {
 	c := h.c
 	if !h.settle() || !c.must("a leader", func() bool { return c.leader() != nil }) {
 		return
 	}
-	// A member that has had damage may still exit because of it, so it belongs to the minority.
+	// A member whose files were damaged earlier may still exit, so count it among the faulty members.
 	first := c.damagedNode()
 	var excused []*node
 	if first != nil {
@@ -189,8 +189,8 @@ func (h *history) endure(s script) {
 	order := slices.DeleteFunc(c.some(c.rng, len(c.present())), func(b *node) bool { return b == first })
 	order = slices.Insert(order, 0, first)
 
-	// Some outages take a while to set up and need a healthy cluster during that time. They are at the end of
-	// the table, so of two outages, the one listed later begins first.
+	// Some outages need a healthy cluster while they are being set up. They are listed last in the table, so start
+	// the outages in reverse table order.
 	planned := slices.Clone(s.outages)
 	slices.SortStableFunc(planned, func(a, b outage) int { return b.position() - a.position() })
 	var names []string
@@ -225,13 +225,13 @@ func (o outage) position() int {
 	return slices.IndexFunc(outages, func(other outage) bool { return other.name == o.name })
 }
 
-// A visitor is a client that uses only one member during an outage. Its operations are part of the
-// record, so they are checked for safety too.
+// A visitor is a client that uses only one member during an outage. Its operations are recorded, so they are also
+// checked for safety.
 type visitor struct {
 	h      *history
 	node   *node
 	client *client
-	during string // the outages, for messages
+	during string // describes the outages in failure messages
 	// badDisk means that the member's disk is full or stalled, and that it has no other fault.
 	badDisk bool
 
@@ -248,7 +248,7 @@ func (v *visitor) checkServes() {
 	grant := func() bool {
 		v.client.n++
 		lease = int64(v.client.id+1)<<32 | int64(v.client.n)
-		// The lease outlasts any permitted downtime, so losing it is a failure.
+		// The TTL is longer than the permitted downtime, so the lease must not expire.
 		return v.send(consistency.Operation{Kind: consistency.Grant, Lease: lease, TTL: int64(2 * maxDowntime / time.Second)})
 	}
 	renew := func() bool { return v.send(consistency.Operation{Kind: consistency.KeepAlive, Lease: lease}) }
@@ -270,10 +270,10 @@ func (v *visitor) checkServes() {
 	if v.await("/livez and /readyz", func() bool { return v.probe("/livez") && v.probe("/readyz") }) {
 		c.journal.note("%s served with %v of downtime", v.node.name, v.downtime.Round(time.Millisecond))
 	}
-	v.send(consistency.Operation{Kind: consistency.Revoke, Lease: lease}) // otherwise it expires
+	v.send(consistency.Operation{Kind: consistency.Revoke, Lease: lease}) // if this fails, the lease expires
 }
 
-// await retries a request until it succeeds or the member has used up its downtime.
+// await retries a request until it succeeds or the member exceeds its permitted downtime.
 func (v *visitor) await(what string, try func() bool) bool {
 	c := v.h.c
 	began := c.now()
@@ -282,15 +282,15 @@ func (v *visitor) await(what string, try func() bool) bool {
 		v.downtime += took
 	}
 	if !ok || v.downtime > maxDowntime {
-		c.problem("during %s, the healthy member %s was unavailable for %v, want at most %v; it held up %s: %s",
+		c.problem("during %s, the healthy member %s was unavailable for %v, want at most %v; stuck waiting for %s: %s",
 			v.during, v.node.name, v.downtime.Round(time.Millisecond), maxDowntime, what, v.lastError)
 		return false
 	}
 	return true
 }
 
-// checkProbes checks, towards the end of the outage, that a member that need not serve does not claim
-// to be ready unless it does serve, and does not keep its clients waiting.
+// checkProbes checks a faulty member near the end of the outage. If the member reports that it is ready, it must
+// serve requests. If it cannot write to its disk, it must not leave clients waiting.
 func (v *visitor) checkProbes() {
 	passTime(context.Background(), outageTime-probeTime)
 	honest := v.h.c.until(probeTime, func() bool { return !v.probe("/readyz") || v.write() && v.read() })
@@ -299,8 +299,8 @@ func (v *visitor) checkProbes() {
 			v.during, v.node.name, probeTime, v.lastError)
 	}
 
-	// etcd exits when it runs out of space, which makes its clients move. A member that keeps running
-	// must send them away itself, or their watches would wait forever.
+	// etcd exits when it runs out of space, which makes its clients fail over. A member that keeps running must
+	// disconnect its clients itself, or their watches would wait forever.
 	leader := v.h.c.leader()
 	if !v.badDisk || leader == nil {
 		return
@@ -344,7 +344,7 @@ func (v *visitor) send(op consistency.Operation) bool {
 	return op.Outcome == consistency.OK
 }
 
-// probe reports whether a health page responds with status 200 in time.
+// probe reports whether a health endpoint responds with status 200 before the timeout.
 func (v *visitor) probe(path string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -366,15 +366,15 @@ func (v *visitor) probe(path string) bool {
 	return err == nil
 }
 
-var allOutages = flag.Bool("sim.outages", false, "make TestLiveness play the expensive outages in both roles")
+var allOutages = flag.Bool("sim.outages", false, "make TestLiveness run the expensive outages in both roles")
 
-// TestLiveness plays each outage on the leader and on a follower of three members. TestSim adds
-// clusters of five, with up to two outages at once.
+// TestLiveness runs each outage in a three-member cluster, once on the leader and once on a follower. TestSim also
+// covers five-member clusters, with up to two outages at once.
 func TestLiveness(t *testing.T) {
 	skipIfShort(t)
 	for i, o := range outages {
 		for j, role := range []string{"leader", "follower"} {
-			// These are expensive, because each raft message becomes an HTTP request of its own.
+			// These outages are expensive to simulate, because each raft message becomes a separate HTTP request.
 			if role == "follower" && strings.Contains(o.name, " connections ") && !*allOutages {
 				continue
 			}
@@ -386,8 +386,8 @@ func TestLiveness(t *testing.T) {
 	}
 }
 
-// TestLivenessCheckFails shows that the check notices a cluster that stops serving, even briefly but
-// repeatedly.
+// TestLivenessCheckFails verifies that the liveness check detects a cluster that stops serving, either permanently
+// or in repeated short interruptions.
 func TestLivenessCheckFails(t *testing.T) {
 	skipIfShort(t)
 	for _, o := range []outage{

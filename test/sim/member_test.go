@@ -38,13 +38,13 @@ var smallSizes = app.Sizes{
 // peerPatience is how long a connection to the peer port may be idle.
 const peerPatience = 5 * time.Second
 
-// node is the machine of a member, with its address, disk and clock. It remains when the member
-// restarts.
+// node is the machine that a member runs on, with its address, disk and clock. It persists across restarts of the
+// member.
 type node struct {
 	c       *cluster
 	place   int
 	name    string
-	initial string // the initial cluster
+	initial string // --initial-cluster
 	state   string
 	walDir  string        // --wal-dir
 	force   bool          // --force-new-cluster
@@ -52,7 +52,7 @@ type node struct {
 	keyAge  time.Duration // --encryption-rotation
 
 	noRepair bool // --self-repair=false
-	restarts bool // the test starts the member again after repair.ErrRestart
+	restarts bool // the test restarts the member after repair.ErrRestart
 
 	clock *machineClock
 	pause gate // shut while the machine is frozen
@@ -61,29 +61,31 @@ type node struct {
 	disk   *memfs.Mem
 	drive  *drive
 	broken bool // the disk has lost power or returned errors
-	left   bool // not a member, or removed
+	left   bool // the node has not joined yet or was removed
 	id     uint64
-	ended  chan struct{} // closed at the end of a graceful shutdown or a background start; nil: there was none
-	booted time.Time     // wall time of the last start
-	again  bool          // whether the next startup reuses that wall time
+	// This channel is closed when the latest graceful shutdown or background startup finishes. It is nil if there
+	// has been neither.
+	ended  chan struct{}
+	booted time.Time // wall time of the last startup
+	again  bool      // whether the next startup resets the wall clock to that time
 
 	abort    context.CancelFunc // cancels the background start; nil if none is running
 	capacity int64              // size of the disk in bytes; 0 is unlimited
 	starved  bool               // another program has kept the disk full, so the member may exit for lack of space
 
-	damaged bool  // its files were damaged, so the member may exit
-	failure error // why it last exited or refused to start
-	exits   int   // how often it has exited or refused to start
+	damaged bool  // the member's files were damaged, so it may exit
+	failure error // why the member last exited or refused to start
+	exits   int   // how many times the member has exited or refused to start
 
 	life atomic.Pointer[life] // nil while the member is down
 }
 
-// life is one run of a member's process.
+// life is one run of a member, from startup to exit.
 type life struct {
 	*app.Member
 	node   *node
-	disk   *memfs.Mem    // the node gets a different disk after a power cut
-	number int64         // counted from 1 across all members
+	disk   *memfs.Mem    // the disk at startup; a power cut gives the node a new one
+	number int64         // unique across the cluster, starting at 1
 	gone   chan struct{} // closed when the member has left the network
 	host   *host
 	server *http.Server
@@ -167,7 +169,8 @@ func (b *node) start(ctx context.Context) error {
 		Restarts:      b.restarts,
 		Repairing: func(peers http.Handler) {
 			b.c.mu.Lock()
-			if b.disk != l.disk { // after a power cut, the address belongs to the next life
+			if b.disk != l.disk {
+				// The power was cut, so the address now belongs to the node's next process.
 				b.c.mu.Unlock()
 				return
 			}
@@ -176,7 +179,8 @@ func (b *node) start(ctx context.Context) error {
 			server := &http.Server{Handler: peers, ErrorLog: log.New(io.Discard, "", 0)}
 			b.c.ending.Go(func() { _ = server.Serve(host) })
 			stopRepairing = func() { _, _ = host.Close(), server.Close() }
-			if !b.isDamaged() { // the repair would hide a bug
+			if !b.isDamaged() {
+				// No damage was injected, so the repair would hide a bug.
 				b.c.problem("%s finds damage in its files", b.name)
 			}
 		},
@@ -187,7 +191,8 @@ func (b *node) start(ctx context.Context) error {
 	}
 	b.c.mu.Lock()
 	defer b.c.mu.Unlock()
-	if b.disk != l.disk { // a power cut overtook a background start
+	if b.disk != l.disk {
+		// The power was cut while the member was starting in the background.
 		close(l.gone)
 		l.abandon()
 		return memfs.ErrPowerLost
@@ -203,8 +208,8 @@ func (b *node) start(ctx context.Context) error {
 	return nil
 }
 
-// startInBackgroundLocked starts a member whose start may fail, or may take long because it repairs
-// the member. Other faults, including power cuts, continue in the meantime.
+// startInBackgroundLocked starts the member in a new goroutine, for cases where startup may fail or may include a
+// lengthy repair. Other faults, including power cuts, continue in the meantime.
 func (b *node) startInBackgroundLocked() {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
@@ -233,7 +238,7 @@ func (b *node) startInBackgroundLocked() {
 	})
 }
 
-// mayFailLocked reports whether the faults of the member's disk excuse exiting with err.
+// mayFailLocked reports whether an injected disk fault explains why the member exited with err.
 func (b *node) mayFailLocked(err error) bool {
 	return b.broken || b.damaged || b.starved && errors.Is(err, vfs.ErrNoSpace)
 }
@@ -290,11 +295,12 @@ func (l *life) die() {
 
 // abandon stops the member's goroutines without a graceful shutdown.
 func (l *life) abandon() {
-	l.Server.Failed(memfs.ErrPowerLost) // otherwise it would wait for the others when it stops
+	// Mark the server as failed, so that Stop does not wait for the other members.
+	l.Server.Failed(memfs.ErrPowerLost)
 	l.node.c.ending.Go(func() { _ = l.Stop() })
 }
 
-// powerCut cuts the power now.
+// powerCut cuts the machine's power immediately.
 func (b *node) powerCut(mode memfs.CrashMode) {
 	b.c.mu.Lock()
 	b.broken = true
@@ -313,7 +319,7 @@ func (b *node) powerCut(mode memfs.CrashMode) {
 func (b *node) crashLocked(mode memfs.CrashMode) {
 	b.drive.letGo()
 	b.c.cuts++
-	b.ended = nil // a life that is still stopping has the old disk
+	b.ended = nil // a process that is still shutting down uses the old disk
 	if b.abort != nil {
 		b.abort()
 		b.abort = nil
@@ -327,7 +333,8 @@ func (b *node) stop() {
 	b.c.mu.Lock()
 	starting := b.abort != nil
 	b.c.mu.Unlock()
-	if starting { // a signal ends a starting process at once
+	if starting {
+		// A signal kills a process immediately if it is still starting.
 		b.powerCut(memfs.CrashKill)
 		return
 	}
@@ -356,7 +363,7 @@ func (b *node) stop() {
 	})
 }
 
-// hasEnded reports whether no life uses the disk any more.
+// hasEnded reports whether any graceful shutdown or background startup has finished.
 func (b *node) hasEnded() bool {
 	b.c.mu.Lock()
 	ended := b.ended
@@ -372,7 +379,7 @@ func (b *node) hasEnded() bool {
 	}
 }
 
-// halt freezes the machine: no timers, no network, no syncs.
+// halt freezes the machine, which suspends its timers, network traffic and syncs.
 func (b *node) halt() {
 	b.c.journal.note("%s stands still", b.name)
 	b.pause.shut()
@@ -383,7 +390,7 @@ func (b *node) halt() {
 	b.c.mu.Unlock()
 }
 
-// goOn resumes a machine that the halt method froze.
+// goOn resumes a frozen machine.
 func (b *node) goOn() {
 	b.c.mu.Lock()
 	b.drive.goOn()

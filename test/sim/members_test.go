@@ -18,7 +18,7 @@ const most = 9
 // replaceMember adds a learner, promotes it, and removes another member. The replacement may continue after
 // the fault has ended, until the round is over. Only one replacement runs at a time.
 func replaceMember(h *history, rng *rand.Rand) (end func()) {
-	// The repair of a damaged member changes the membership too, and needs the only learner slot.
+	// Skip the replacement if a member is damaged, because its repair may need the only learner slot.
 	if h.c.damagedNode() != nil || len(h.c.nodes) >= most || !h.changing.CompareAndSwap(false, true) {
 		return nil
 	}
@@ -91,7 +91,7 @@ func (h *history) join() *node {
 		defer cancel()
 		err := b.start(ctx)
 		if err != nil {
-			// The member that it asks may be disconnected, or may not have applied the change yet.
+			// The member that the learner contacts may be disconnected, or may not have applied the change yet.
 			h.c.journal.note("%s does not join yet: %v", b.name, err)
 			passTime(ctx, time.Second)
 		}
@@ -125,7 +125,7 @@ func (c *cluster) remove(b *node) {
 	b.powerCut(memfs.CrashLose)
 }
 
-// change sends a membership change to the leader until it is applied.
+// change retries a membership change on the leader until the change is applied.
 func (c *cluster) change(what string, ask func(context.Context, *life) error, done func([]*pb.Member) bool) bool {
 	c.journal.note("%s begins", what)
 	ok := c.until(2*patience, func() bool {

@@ -11,8 +11,8 @@ import (
 	"keelson/internal/consensus/replica"
 )
 
-// chaos drops, repeats and delays raft messages before they reach a connection. Connections do not
-// do that, but raft must tolerate it, and etcd's peers drop messages when a queue is full.
+// chaos drops, duplicates and delays raft messages before they reach a connection. TCP does none of this, but raft
+// must tolerate it, and etcd's peers drop messages when a queue is full.
 type chaos struct {
 	mu   sync.Mutex
 	rng  *rand.Rand
@@ -21,13 +21,13 @@ type chaos struct {
 	late float64
 	by   time.Duration // the longest delay
 
-	second   int64 // the second that the sent field is counting
+	second   int64 // the second of simulated time in which messages are being counted
 	sent     int
 	storming bool // once set, no more messages are sent
 
 	tamper func(*raftpb.Message) // modifies messages; may be nil
 
-	proposalsToo bool                          // a planted fault: proposals are repeated, too; set once
+	proposalsToo bool                          // injected bug that also duplicates proposals; set once
 	problem      func(format string, a ...any) // set once
 	now          func() time.Duration          // time since the start; set once
 }
@@ -40,7 +40,7 @@ func newChaos(seed uint64, p plant) *chaos {
 	return &chaos{rng: rand.New(rand.NewPCG(seed, 2)), proposalsToo: p == proposalsTwice}
 }
 
-// count reports whether n messages may be sent.
+// count counts n messages toward the current rate, and reports whether they may be sent.
 func (c *chaos) count(n int, at time.Duration) bool {
 	c.mu.Lock()
 	if second := int64(at / time.Second); second != c.second {
@@ -81,7 +81,7 @@ func (t chaotic) Send(ms []*raftpb.Message) {
 		m = t.chaos.tampered(m)
 		copies, late := t.chaos.fate()
 		if m.GetType() == raftpb.MsgProp && !t.chaos.proposalsToo {
-			copies = min(copies, 1) // a repeated proposal would be a second entry
+			copies = min(copies, 1) // a duplicated proposal would be applied twice
 		}
 		for i := range copies {
 			if i == 0 && late == 0 {
@@ -109,7 +109,7 @@ func (c *chaos) tampered(m *raftpb.Message) *raftpb.Message {
 	return m
 }
 
-// fate returns how many copies of a message arrive, and how late.
+// fate decides how many copies of a message arrive, and with what delay.
 func (c *chaos) fate() (copies int, late time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

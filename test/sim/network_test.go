@@ -23,12 +23,12 @@ type weather struct {
 	shut      bool          // connections are closed and new ones are refused
 	swallowed bool          // all bytes are lost
 	filtered  bool          // connections dialed along the link lose all bytes, in both directions
-	delay     time.Duration // minimum delay of each piece
+	delay     time.Duration // minimum delay of each write
 	jitter    time.Duration // maximum random addition to the delay
 }
 
-// network connects the members in memory. Each direction of a connection keeps the order of its
-// bytes, like TCP. Several connections between two members do not wait for each other.
+// network connects the members in memory. Like TCP, each direction of a connection delivers its bytes in order,
+// but there is no ordering between different connections.
 type network struct {
 	mu     sync.Mutex
 	rng    *rand.Rand
@@ -37,7 +37,7 @@ type network struct {
 	hosts  map[string]*host // by address
 	places map[string]int
 	frozen map[int]bool // nodes that neither send nor receive
-	conns  []*conn      // not a map, whose order would depend on addresses and so break replay
+	conns  []*conn      // a slice, because a map's order would depend on pointer values and break replay
 }
 
 var (
@@ -64,7 +64,7 @@ type host struct {
 
 func address(place int) string { return fmt.Sprintf("10.0.0.%d:2380", place+1) }
 
-// listen opens the address of a node.
+// listen starts listening on a node's address.
 func (n *network) listen(place int) *host {
 	h := &host{net: n, address: address(place), place: place, queue: make(chan net.Conn, 256), closed: make(chan struct{})}
 	n.mu.Lock()
@@ -134,7 +134,7 @@ func (n *network) isFrozen(place int) bool {
 	return n.frozen[place]
 }
 
-// latency returns the delay of a piece.
+// latency returns a random delay for one write on the given link.
 func (n *network) latency(r link) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -183,7 +183,8 @@ func (n *network) dial(ctx context.Context, from int, to string, gone func() boo
 	}
 }
 
-// change sets the faults of the given links and closes the connections that those faults rule out.
+// change sets the faults of the given links. If the links now refuse connections, it also closes the existing
+// ones.
 func (n *network) change(w weather, links ...link) {
 	n.mu.Lock()
 	for _, r := range links {
@@ -249,7 +250,7 @@ func (c *conn) Write(b []byte) (int, error) { return c.out.write(b) }
 func (c *conn) LocalAddr() net.Addr         { return c.local }
 func (c *conn) RemoteAddr() net.Addr        { return c.remote }
 
-// Close closes both directions. Bytes that were sent still arrive.
+// Close closes both directions. Bytes that were already sent are still delivered.
 func (c *conn) Close() error {
 	c.out.end(io.EOF, false)
 	c.in.end(net.ErrClosed, true)
@@ -259,7 +260,7 @@ func (c *conn) Close() error {
 	return nil
 }
 
-// cut closes both directions at once. Bytes that were sent are lost.
+// cut resets the connection in both directions. Bytes that are still in flight are lost.
 func (c *conn) cut() {
 	c.out.end(errCut, true)
 	c.in.end(errCut, true)
@@ -426,7 +427,7 @@ func (h *half) nextNews() <-chan struct{} {
 	return h.news
 }
 
-// waitUnlock waits for a change, or until the earliest of the given nonzero times.
+// waitUnlock releases h.mu and waits for a change, or until the earliest of the given nonzero times.
 func (h *half) waitUnlock(news <-chan struct{}, now time.Time, moments ...time.Time) {
 	h.mu.Unlock()
 	var first time.Time

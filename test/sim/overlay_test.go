@@ -1,6 +1,7 @@
 //go:build replay
 
-// This file links only against the runtime overlay that test/replay writes. "make sim" builds both.
+// This file needs the runtime overlay that test/replay generates. "make sim" generates the overlay and builds with
+// it.
 
 package sim
 
@@ -37,16 +38,16 @@ func init() {
 		replayStart(seed^*simOrder<<32, lockOdds)
 		return func() {
 			replayStop()
-			// Pools are not emptied during a history, so they keep its members alive. Emptying them
-			// takes two collections.
+			// A sync.Pool is not emptied during a history, so it keeps the history's members alive. Emptying the
+			// pools takes two garbage collections.
 			runtime.GC()
 			runtime.GC()
 		}
 	}
 }
 
-// TestReplay checks that a seed gives the same history in this process, after other histories, as it
-// does when "make sim SEED=n" plays it alone, even if the garbage collector runs at other times.
+// TestReplay checks that a seed produces the same history after other histories have run in this process as it
+// does on its own under "make sim SEED=n", even if the garbage collector runs at different times.
 func TestReplay(t *testing.T) {
 	// Together these seeds cover both cluster sizes, encryption, authentication and damaged files.
 	for _, seed := range []uint64{3, 4, 5, 6} {

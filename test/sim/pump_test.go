@@ -22,7 +22,7 @@ func newPumped(h *watch.Hub) *pumped {
 	return p
 }
 
-// Limits for one turn. They are low, so that most changes need several turns.
+// These limit how much is taken from a stream in one turn. They are low, so that most changes need several turns.
 const (
 	turnResponses = 3
 	turnBytes     = 512

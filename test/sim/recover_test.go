@@ -27,9 +27,9 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// TestRecover loses random members and then runs `etcdutl recover` with every possible number of survivors.
-// The recovery plan's claims must hold for every acknowledged write, and no client may see a lower revision
-// than before.
+// TestRecover destroys random members and then runs `etcdutl recover` with every possible number of survivors. The
+// recovery plan must correctly predict which acknowledged writes are kept, and the revision must never go
+// backward.
 func TestRecover(t *testing.T) {
 	skipIfShort(t)
 	lost := 0
@@ -47,8 +47,8 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// recoverSome performs up to the given number of writes between two faults. It returns how many
-// acknowledged writes were lost.
+// recoverSome runs one test case, with up to the given number of writes between consecutive faults. It returns the
+// number of acknowledged writes that were lost.
 func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	seed := plainSeed
 	if survivors%2 == 0 {
@@ -57,7 +57,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	s := newScenario(t, seed, members, members == 4)
 	defer s.end()
 	rng := rand.New(rand.NewPCG(uint64(members), uint64(survivors)))
-	acked := map[string]int64{} // revisions
+	acked := map[string]int64{} // revision of each acknowledged write, by key
 	write := func(n int) {
 		for range n {
 			key := fmt.Sprint("k", len(acked))
@@ -74,8 +74,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 		write(rng.IntN(writes))
 		s.revive(b)
 	}
-	// Members that are offline at the end miss the last writes. Those members survive if there are few enough
-	// of them.
+	// The members that go down first miss the last writes. They are also the first to be chosen as survivors.
 	order := s.c.some(rng, members)
 	away := members - membership.Quorum(members)
 	for _, b := range order[:away] {
@@ -141,8 +140,8 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	return lost
 }
 
-// TestRecoverYoung checks that any two of four members have every acknowledged write, even before the first
-// checkpoint, while the raft log still holds the cluster's bootstrap entries.
+// TestRecoverYoung checks that any two members of a four-member cluster together have every acknowledged write,
+// even before the first checkpoint, while the raft log still holds the bootstrap entries.
 func TestRecoverYoung(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -178,8 +177,8 @@ func TestRecoverYoung(t *testing.T) {
 	})
 }
 
-// joinsRecovered adds a member to the new cluster that member b belongs to. The added member must receive the
-// data from before the recovery, which is not in the raft log.
+// joinsRecovered adds a member to b's recovered cluster. The new member must receive the data that was written
+// before the recovery, even though that data is not in the raft log.
 func (s *scenario) joinsRecovered(b *node) {
 	joining := s.c.expect()
 	joining.joined()
@@ -190,7 +189,7 @@ func (s *scenario) joinsRecovered(b *node) {
 	})
 }
 
-// endsOld starts a member of the lost cluster by mistake.
+// endsOld starts a member of the lost cluster, as an operator might by mistake, and checks that it exits.
 func (s *scenario) endsOld(b *node) {
 	s.revive(b)
 	s.c.must("the old member to end", func() bool {
@@ -245,9 +244,9 @@ func (l *life) keys(t *testing.T) map[string]bool {
 	return keys
 }
 
-// TestRecoverPowerCuts cuts the power at various steps of `recover apply`. Each cut must leave the old
-// member, the new member, or a marker that keeps an empty member from starting. A second run must
-// complete the recovery.
+// TestRecoverPowerCuts cuts the power at various steps of `recover apply`. Each cut must leave behind the old
+// member's data, the new member's data, or a marker that prevents the member from starting empty. Running the
+// command again must complete the recovery.
 func TestRecoverPowerCuts(t *testing.T) {
 	skipIfShort(t)
 	for _, ownDisk := range []bool{false, true} {
@@ -284,7 +283,8 @@ func TestRecoverPowerCuts(t *testing.T) {
 			trial := b.disk.CrashClone(memfs.CrashKeep, 1)
 			util(trial, "apply", "plan", dataDir, "--yes")
 			for step := 1; !done; step++ {
-				if step < trial.Ops()-25 { // the directories are exchanged at the end
+				// Skip some early steps, but test every step near the end, where the directories are swapped.
+				if step < trial.Ops()-25 {
 					step += s.c.rng.IntN(9)
 				}
 				disk := b.disk.CrashClone(memfs.CrashKeep, 1)
@@ -353,8 +353,8 @@ func TestRecoverDamage(t *testing.T) {
 			return r, stderr
 		}
 		want, _ := read(b.disk)
-		// Random flips rarely hit data that only the newest checkpoint has, so for each segment one case flips
-		// the last byte of that data.
+		// Random flips rarely hit data that only the newest checkpoint refers to, so one case for each segment
+		// flips the last byte that the checkpoint covers.
 		s.disk = b.disk
 		ck, err := checkpoint.Read(b.disk, s.newest(snapDir, ".ckpt"))
 		must(t, err)

@@ -21,11 +21,12 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// A member repairs itself at startup from the leader's snapshot; see docs/internals/flow-repair.md.
+// These tests cover a member that repairs itself at startup from the leader's snapshot; see
+// docs/internals/flow-repair.md.
 
-var allRepairs = flag.Bool("sim.repairs", false, "play all cases of repairs, not a sample")
+var allRepairs = flag.Bool("sim.repairs", false, "run every repair case instead of a sample")
 
-// down kills a follower, whose files may then be damaged, and returns its ID.
+// down kills a follower so that the test can damage its files, and returns the follower's ID.
 func (s *scenario) down() base.MemberID {
 	s.t.Helper()
 	s.c.must("a follower", func() bool { s.b = s.follower(); return s.b != nil })
@@ -33,7 +34,7 @@ func (s *scenario) down() base.MemberID {
 }
 
 func (s *scenario) kill() base.MemberID {
-	passTime(context.Background(), 2*time.Second) // it stores its progress
+	passTime(context.Background(), 2*time.Second) // give the member time to persist its progress
 	id := s.b.life.Load().ID()
 	s.b.powerCut(memfs.CrashKill)
 	s.disk, s.b.damaged = s.b.disk, true
@@ -53,13 +54,14 @@ func (s *scenario) spoil(kind string) {
 			return nil
 		})
 		must(s.t, err)
-		must(s.t, s.disk.Corrupt(name, offsets[2]+11, 1)) // the checksum of the record after the IDs
+		// Corrupt the checksum of the record that follows the member and cluster IDs.
+		must(s.t, s.disk.Corrupt(name, offsets[2]+11, 1))
 	} else {
 		for _, dir := range s.named(memberDir, "revlog") {
 			s.empty(dir)
 		}
 	}
-	s.b.powerCut(memfs.CrashKeep) // makes it durable
+	s.b.powerCut(memfs.CrashKeep) // makes the damage durable
 	s.disk = s.b.disk
 }
 
@@ -76,7 +78,7 @@ func (s *scenario) named(dir, part string) (all []string) {
 	return all
 }
 
-// allVote waits until each node corresponds to exactly one voter and the repair has finished.
+// allVote waits until the repair has finished and each node corresponds to exactly one voting member.
 func (s *scenario) allVote() {
 	s.t.Helper()
 	s.c.must("every member to vote", func() bool {
@@ -86,7 +88,8 @@ func (s *scenario) allVote() {
 	})
 }
 
-// isRenewed checks a member that has been repaired once. The "old" argument is its ID before the repair.
+// isRenewed checks the state of a member after exactly one repair, given the kind of repair and the member's
+// previous ID.
 func (s *scenario) isRenewed(kind string, old base.MemberID) {
 	s.t.Helper()
 	s.allVote()
@@ -100,7 +103,7 @@ func (s *scenario) isRenewed(kind string, old base.MemberID) {
 	if kept := s.named(dataDir, datadir.ReplacedPrefix); len(kept) != 1 {
 		s.t.Errorf("replaced directories = %v, want one", kept)
 	}
-	// The member can restart, and it is the only member that has the last writes when the leader is lost.
+	// Check that the member can restart, and that writes survive when it is the only running member that has them.
 	s.b.powerCut(memfs.CrashLose)
 	s.b.damaged = false
 	s.write(1)
@@ -143,7 +146,8 @@ func TestRenewal(t *testing.T) {
 					s.write(200)
 					old := s.down()
 					files := slices.DeleteFunc(s.named(v.dir, v.suffix), func(n string) bool {
-						return !strings.HasSuffix(n, v.suffix) || v.suffix == ".seg" && writtenBytes(t, s.disk, n) < 200 // a spare
+						// Files that are nearly empty are spare segments.
+						return !strings.HasSuffix(n, v.suffix) || v.suffix == ".seg" && writtenBytes(t, s.disk, n) < 200
 					})
 					if len(files) == 0 {
 						t.Fatal("there is no such file")
@@ -172,8 +176,8 @@ func TestRenewal(t *testing.T) {
 
 var renewals = []string{scrub.State, scrub.Identity}
 
-// TestRenewalPowerCuts cuts the power before calls that modify the disk, at points from the start of a repair
-// to its end. In every other case the leader is lost, too.
+// TestRenewalPowerCuts cuts the power at points throughout a repair, each time just before a call that modifies
+// the disk. In half of the cases, the leader also loses power.
 func TestRenewalPowerCuts(t *testing.T) {
 	skipIfShort(t)
 	modes := []memfs.CrashMode{memfs.CrashLose, memfs.CrashRandom, memfs.CrashKill}
@@ -213,8 +217,8 @@ func TestRenewalPowerCuts(t *testing.T) {
 	}
 }
 
-// startUntil starts the member and cuts its power before the n'th modification of its disk. It returns false
-// if the repair finishes first.
+// startUntil starts the member and cuts its power before the nth modification of its disk. It returns false if the
+// repair finishes first.
 func (s *scenario) startUntil(n int) bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -233,7 +237,7 @@ func (s *scenario) startUntil(n int) bool {
 	return ctx.Err() != nil
 }
 
-// TestRenewalLayouts tests repairs where directories are mount points and authentication is enabled.
+// TestRenewalLayouts tests repairs when the member's directories are mount points and authentication is enabled.
 func TestRenewalLayouts(t *testing.T) {
 	skipIfShort(t)
 	for _, kind := range renewals {
@@ -278,8 +282,8 @@ func (s *scenario) staysDown(reason string) {
 	}
 }
 
-// TestRenewalRejected covers the rejections that need a whole cluster. Package repair tests all of the
-// leader's conditions.
+// TestRenewalRejected covers the reasons for rejecting a repair that can be tested only with a whole cluster.
+// Package repair has tests for all of the conditions that the leader checks.
 func TestRenewalRejected(t *testing.T) {
 	skipIfShort(t)
 	for name, play := range map[string]func(s *scenario, kind string, old base.MemberID){

@@ -26,7 +26,7 @@ var harms = []struct {
 	{"a bit", func(f vfs.File, size int64) error { return rewrite(f, size/2, 1, func(b []byte) { b[0] ^= 4 }) }},
 	{"zeros", func(f vfs.File, size int64) error {
 		return rewrite(f, size/2, size/4, func(b []byte) {
-			same := slices.Max(b) == 0 // inside a value
+			same := slices.Max(b) == 0 // the range may be inside a value that is all zeros
 			clear(b)
 			if same {
 				b[0] = 1
@@ -36,11 +36,11 @@ var harms = []struct {
 	{"exchanged bytes", func(f vfs.File, size int64) error {
 		return rewrite(f, size/2, size/2, func(b []byte) {
 			slices.Reverse(b)
-			b[0] ^= 1 // they may have been equal
+			b[0] ^= 1 // in case reversing changed nothing
 		})
 	}},
-	// An odd length cuts the raft log in the middle of a record. The length of a file that the log has
-	// released is not known.
+	// Use an odd length, so that the raft log is cut in the middle of a record. A cut at a record boundary could
+	// go unnoticed, because the length of a released log file is not recorded.
 	{"a cut", func(f vfs.File, size int64) error { return f.Truncate(size/2 | 1) }},
 }
 
@@ -57,7 +57,7 @@ func rewrite(f vfs.File, off, n int64, change func([]byte)) error {
 // victims lists the files to damage while a member is running.
 var victims = []struct {
 	name, dir, suffix string
-	newest            bool // the file that the member writes to
+	newest            bool // whether to damage the file that the member is writing to
 }{
 	{
 		"segment",
@@ -88,7 +88,8 @@ func TestRepair(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						s := newScenario(t, seed, 3, false)
 						defer s.end()
-						for _, b := range s.c.present() { // their mappings would not show the damage
+						// Disable mmap, because a simulated mapping would not show the damage.
+						for _, b := range s.c.present() {
 							s.stop(b)
 							b.disk = unmapped(t, b.disk)
 							s.revive(b)
@@ -109,7 +110,8 @@ func TestRepair(t *testing.T) {
 						for _, b := range s.c.present() {
 							s.stop(b)
 						}
-						for _, b := range s.c.present() { // the first one starts without the others
+						// The first member has to start without help from the others.
+						for _, b := range s.c.present() {
 							s.revive(b)
 						}
 						must(t, s.settles(whole))
@@ -134,7 +136,8 @@ func (s *scenario) harm(b *node, dir, suffix string, newest bool, do func(vfs.Fi
 	names, err := b.disk.List(dir)
 	must(s.t, err)
 	names = slices.DeleteFunc(names, func(n string) bool {
-		return !strings.HasSuffix(n, suffix) || writtenBytes(s.t, b.disk, path.Join(dir, n)) < 100 // a spare
+		// Files that are nearly empty are preallocated spares.
+		return !strings.HasSuffix(n, suffix) || writtenBytes(s.t, b.disk, path.Join(dir, n)) < 100
 	})
 	name = path.Join(dir, names[len(names)-1])
 	if !newest {
@@ -155,7 +158,7 @@ func writtenBytes(t *testing.T, disk vfs.FS, name string) int64 {
 	return int64(len(bytes.TrimRight(b, "\x00")))
 }
 
-// readsAll reads all keys at one member.
+// readsAll reads all keys from one member and checks their values.
 func (s *scenario) readsAll(b *node) {
 	s.t.Helper()
 	l := b.life.Load()
@@ -180,8 +183,8 @@ func (s *scenario) readsAll(b *node) {
 	}
 }
 
-// repairs waits until the member has read all its files twice and found damage only in the first pass. The
-// damaged file may already have been replaced by then.
+// repairs scrubs the member twice. The first pass must find and repair the damage, unless the damaged file has
+// already been deleted, and the second pass must find nothing new.
 func (s *scenario) repairs(b *node, name string) {
 	s.t.Helper()
 	first := s.scrub(b)

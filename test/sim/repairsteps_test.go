@@ -19,8 +19,8 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// TestRepairStepsRejected checks that a member that an operator removes during its repair stays removed,
-// and that only the learner that replaces a member is promoted.
+// TestRepairStepsRejected checks that a member stays removed if an operator removes it during its repair. It also
+// checks that a repair can promote a learner only if the learner replaces a member.
 func TestRepairStepsRejected(t *testing.T) {
 	skipIfShort(t)
 	for _, replaced := range []bool{false, true} {
@@ -34,7 +34,9 @@ func TestRepairStepsRejected(t *testing.T) {
 			l := &repair.Leader{Server: s.c.leader().Server, MaxLearners: 1, Logger: zap.NewNop()}
 			c := l.Server.Cluster
 			l.Verify = func(_ *http.Request, id base.MemberID) (membership.Member, error) {
-				m, _ := c.Members.Get(id) // as if an operator removed the member just after it confirmed
+				// Let verification succeed even for a removed member, as if an operator had removed it just after
+				// it confirmed the request.
+				m, _ := c.Members.Get(id)
 				m.PeerURLs = []string{"http://" + address(s.b.place)}
 				return m, nil
 			}

@@ -15,8 +15,8 @@ import (
 	"keelson/internal/testing/consistency"
 )
 
-// seedScheduler lets a seed decide the order of goroutines in the next bubble, until stop is called.
-// It is nil unless the test binary was built with the runtime overlay; see overlay_test.go.
+// seedScheduler makes the seed determine the order of goroutines in the next bubble, until stop is called. It is
+// nil unless the test binary was built with the runtime overlay; see overlay_test.go.
 var seedScheduler func(t *testing.T, seed uint64) (stop func())
 
 func canReplay() bool { return seedScheduler != nil }
@@ -41,7 +41,7 @@ func digest(transcript []string) string {
 	return fmt.Sprintf("transcript-%x", sum[:8])
 }
 
-// checkReplay plays a history again and reports the first line that differs from the first run.
+// checkReplay runs a history again and reports the first line that differs from the first run.
 func checkReplay(t *testing.T, s script, first []string) {
 	t.Helper()
 	if s.backups != nil {
@@ -64,7 +64,7 @@ func checkReplay(t *testing.T, s script, first []string) {
 		"first run:\n%s\nsecond run:\n%s\nfailed %s", same+1, around(first), around(second), describeRun(t, s))
 }
 
-// commit names the checked-out commit. Test binaries carry no version control information.
+// commit returns the checked-out commit. It asks git, because test binaries carry no version control information.
 var commit = sync.OnceValue(func() string {
 	out, err := exec.Command("git", "describe", "--always", "--dirty", "--abbrev=12", "--exclude=*").Output()
 	if err != nil {
@@ -73,7 +73,7 @@ var commit = sync.OnceValue(func() string {
 	return strings.TrimSpace(string(out))
 })
 
-// describeRun returns what identifies a history, along with the command that plays it again.
+// describeRun returns a description of a history, including the command that reruns it.
 func describeRun(t *testing.T, s script) string {
 	command := "make sim"
 	var args []string

@@ -18,16 +18,16 @@ import (
 	"keelson/internal/testing/consistency"
 )
 
-// Flags for longer runs and for repeating a history.
+// These flags select longer runs or replay a single history.
 var (
-	simSeed    = flag.Uint64("sim.seed", 0, "play the history of this seed, and no other")
-	simSteps   = flag.Int("sim.steps", 0, "rounds of faults in a history; 0 is the test's own number")
-	simMembers = flag.Int("sim.members", 0, "members of a history; 0: odd seeds have three, even ones five")
-	simRuns    = flag.Int("sim.runs", 0, "play so many histories")
-	simTime    = flag.Duration("sim.time", 0, "play histories for so long")
+	simSeed    = flag.Uint64("sim.seed", 0, "run only the history with this seed")
+	simSteps   = flag.Int("sim.steps", 0, "rounds of faults in a history; 0 uses the default")
+	simMembers = flag.Int("sim.members", 0, "cluster size; 0 means three for odd seeds and five for even ones")
+	simRuns    = flag.Int("sim.runs", 0, "number of histories to run")
+	simTime    = flag.Duration("sim.time", 0, "how long to keep running histories")
 	simFirst   = flag.Uint64("sim.first", 1, "seed of the first of several histories")
-	simFaults  = flag.String("sim.faults", "", "names of faults, separated by commas: no others")
-	simPlant   = flag.String("sim.plant", "", "a fault of injectedbugs_test.go, to see how it shows")
+	simFaults  = flag.String("sim.faults", "", "comma-separated names of the only faults to use")
+	simPlant   = flag.String("sim.plant", "", "name of a bug in injectedbugs_test.go to inject")
 	simKeep    = flag.String("sim.keep", "", "directory for the journals of failed histories, and for all transcripts")
 )
 
@@ -46,8 +46,8 @@ func scriptOf(seed uint64, steps int) script {
 	if *simFaults != "" {
 		s.only = strings.Split(*simFaults, ",")
 	}
-	// These are drawn rather than derived from the low bits of the seed, which already decide the
-	// size of the cluster and its encryption.
+	// Choose these settings at random, because the low bits of the seed already determine the cluster's size and
+	// encryption.
 	rng := rand.New(rand.NewPCG(seed, 5))
 	s.damage = rng.IntN(2) == 0
 	for range 1 + rng.IntN(max(1, (s.members-1)/2)) {
@@ -86,7 +86,7 @@ func TestSim(t *testing.T) {
 	}
 }
 
-// TestWritesGoOn checks that writes are acknowledged during every fault that leaves a majority.
+// TestWritesGoOn checks that writes are acknowledged during every fault that leaves a majority intact.
 func TestWritesGoOn(t *testing.T) {
 	skipIfShort(t)
 	for _, members := range []int{3, 5} {
@@ -125,18 +125,19 @@ func TestMembersChange(t *testing.T) {
 	judge(t, script{seed: 1, members: 3, steps: 8, only: []string{"new member for old", "power cut of one"}})
 }
 
-// judge runs a history and reports its problems. In a build that can replay, it plays a failing
-// history a second time to confirm that the printed command reproduces it.
+// judge runs a history and reports its problems. If the build supports replay, a failing history is run a second
+// time to confirm that the printed command reproduces it.
 func judge(t *testing.T, s script) (*consistency.Record, *journal) {
 	t.Helper()
 	if canReplay() {
-		// A panic or a hang leaves no chance to print this afterwards.
-		t.Logf("playing %s", describeRun(t, s))
+		// Print the command first, in case the history panics or hangs.
+		t.Logf("running %s", describeRun(t, s))
 	}
 	rec, j := play(t, s)
 	var first []string
 	if canReplay() {
-		first = transcript(t, rec, j) // before Check, which fills in the outcomes that it can deduce
+		// Take the transcript before calling Check, which fills in the outcomes that it can deduce.
+		first = transcript(t, rec, j)
 	}
 	v := consistency.Check(rec, "")
 	t.Logf("%s; %d terms, %d snapshots installed, %d repairs", v.Summary(rec), len(j.leaders),

@@ -24,15 +24,15 @@ func TestPowerCutsWhileJoining(t *testing.T) {
 		s.put("after")
 		s.c.equal(0)
 		if l := b.life.Load(); uint64(l.ID()) != b.id {
-			t.Errorf("power cut at step %d: member %s, the cluster waits for %x", step, l.ID(), b.id)
+			t.Errorf("power cut at step %d: member ID = %s, want %x", step, l.ID(), b.id)
 		}
 		s.c.remove(b)
 		return reached
 	})
 }
 
-// TestPowerCutsWhileInstalling cuts a member's power at each step of installing the leader's snapshot. The
-// member needs the snapshot because its next entries are no longer in any log.
+// TestPowerCutsWhileInstalling cuts a member's power at each step of installing the leader's snapshot. The member
+// needs the snapshot because every other member has compacted the entries that it is missing.
 func TestPowerCutsWhileInstalling(t *testing.T) {
 	skipIfShort(t)
 	everyStep(t, 3, func(s *scenario, step int) (reached bool) {
@@ -54,14 +54,13 @@ func TestPowerCutsWhileInstalling(t *testing.T) {
 			s.named(memberDir, "revlog"),
 			func(dir string) bool { return !slices.Contains(before, dir) },
 		) {
-			t.Errorf("power cut at step %d: the member got no state", step)
+			t.Errorf("power cut at step %d: the member did not receive a snapshot", step)
 		}
 		return reached
 	})
 }
 
-// everyStep calls the cut function once for each disk operation, each time in a new cluster, until the
-// function returns false.
+// everyStep creates a cluster and calls cut with step 1, 2, 3 and so on, until cut returns false.
 func everyStep(t *testing.T, members int, cut func(s *scenario, step int) (reached bool)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScenario(t, encryptedSeed, members, false)
@@ -100,14 +99,14 @@ func (s *scenario) cutWhileStarting(b *node, step int) (reached bool) {
 	disk.StopAfter(end)
 	b.damaged = true // the member may stop on its own
 	if err := b.start(context.Background()); err == nil {
-		s.c.must("the step, or the end of them", func() bool {
+		s.c.must("the member to reach the step or catch up", func() bool {
 			l, leader := b.life.Load(), s.c.leader()
 			return disk.Ops() >= end || l != nil && l.serves() && leader != nil && l.Server.Applied() >= leader.Server.Applied()
 		})
 	}
 	reached = disk.Ops() >= end
 	b.powerCut(crashMode(s.c.rng))
-	passTime(context.Background(), glance) // until all polling of this life has ended
+	passTime(context.Background(), glance) // wait for everything that polls the stopped process to finish
 	b.damaged, b.failure = false, nil
 	return reached
 }

@@ -18,8 +18,8 @@ import (
 	"keelson/internal/testing/consistency"
 )
 
-// In every third history authentication is enabled. Clients log in with a password. Operators have
-// a certificate.
+// Authentication is enabled in every third history. Clients log in with a password, and operators use a
+// certificate.
 const (
 	clientName     = "client"
 	clientPassword = "secret"
@@ -31,10 +31,10 @@ type authRequest struct {
 	m    proto.Message
 }
 
-// clientRole returns the name of the n-th role of the clients.
+// clientRole returns the name of the clients' nth role.
 func clientRole(n int) string { return fmt.Sprint("clients", n) }
 
-// rightsOf returns the requests that set up the clients' n'th role, which has all permissions.
+// rightsOf returns the requests that create the clients' nth role, which has all permissions.
 func rightsOf(n int) []authRequest {
 	all := &authpb.Permission{PermType: authpb.READWRITE, Key: []byte{0}, RangeEnd: []byte{0}}
 	return []authRequest{
@@ -87,13 +87,13 @@ func wantsLogIn(err error) bool {
 		errors.Is(err, errs.ErrAuthOldRevision)
 }
 
-// period is a time span during which clients have no permissions. They certainly have none in [from, to], and
-// may have none in [begin, end].
+// period is a time span during which clients have no permissions. The permissions are revoked at some point
+// between begin and from, and restored at some point between to and end.
 type period struct{ begin, from, to, end int64 }
 
-// takeRights revokes the permissions of all clients for a while. The denied method reports any client that is
-// served during that time. The role is deleted and the next role gets a different name, so a request that is
-// applied late has no effect.
+// takeRights revokes the permissions of all clients for a while. Any request that succeeds during that time is
+// reported at the end of the history. The role is deleted and its successor gets a different name, so a deletion
+// that is applied late has no effect.
 func takeRights(h *history, rng *rand.Rand) (end func()) {
 	c := h.c
 	if !c.locked || !h.taking.CompareAndSwap(false, true) {
@@ -123,8 +123,8 @@ func takeRights(h *history, rng *rand.Rand) (end func()) {
 	return nil
 }
 
-// users retries a request to the auth store until it is applied. The "done" argument is the error that a retry
-// returns if an earlier attempt succeeded.
+// users retries a request to the auth store until it is applied. It treats the given error as success, because a
+// retry returns that error if an earlier attempt was applied.
 func (h *history) users(rng *rand.Rand, r authRequest, done error) bool {
 	ok := h.c.until(2*patience, func() bool {
 		err := h.c.askForUsers(rng, r)

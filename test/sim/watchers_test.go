@@ -84,7 +84,7 @@ func (ws *watchers) reachedAt(b *node) int64 {
 	return ws.all[i].reached.Load()
 }
 
-// follow opens one watch and receives its events until the life or the watch ends.
+// follow opens one watch and receives its events until the watch ends or the member process exits.
 func (w *watcher) follow(ctx context.Context, l *life) {
 	all := base.KeyRange{Key: []byte{0}, End: []byte{0}}
 	if reason, ok := l.Server.WatchRejectionNow(operator, all); !ok || reason != "" {
@@ -185,8 +185,8 @@ func (ws *watchers) end(revision int64) (all []consistency.WatchSession) {
 	return all
 }
 
-// final returns the whole history. It combines all watches, because any single watch may have missed compacted
-// revisions. If two watches disagree, package consistency determines which is wrong.
+// final returns the complete sequence of events. It merges all watches, because any single watch may have missed
+// compacted revisions. If two watches disagree, package consistency determines which is wrong.
 func final(sessions []consistency.WatchSession, last int64) (all []consistency.Event) {
 	told := map[int64][]consistency.Event{}
 	for _, s := range sessions {
