@@ -68,7 +68,7 @@ func TestConnections(t *testing.T) {
 	}
 	g.clients.give(first)
 	if take(a) != first {
-		t.Error("a client that has a request got another connection")
+		t.Error("a client with a request in flight got a second connection")
 	}
 	g.clients.give(first)
 	g.clients.give(first)
