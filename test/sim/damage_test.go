@@ -198,7 +198,7 @@ var endings = []struct {
 	name string
 	end  func(*node)
 }{
-	{"orderly stop", (*node).stop},
+	{"graceful shutdown", (*node).stop},
 	{"kill", func(b *node) { b.powerCut(memfs.CrashKill) }},
 	{"power cut", func(b *node) { b.powerCut(memfs.CrashLose) }},
 }
@@ -471,7 +471,7 @@ func (s *scenario) revive(b *node) { must(s.t, b.start(context.Background())) }
 
 func (s *scenario) stop(b *node) {
 	b.stop()
-	s.c.must("an orderly stop", b.hasEnded)
+	s.c.must("a graceful shutdown", b.hasEnded)
 }
 
 // follower returns a follower, or the leader if it is the only member. It returns nil if there is no leader.

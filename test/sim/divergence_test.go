@@ -199,8 +199,8 @@ func TestDivergenceStays(t *testing.T) {
 	}
 }
 
-// allEqual waits, up to the given time limit, until every member has confirmed that its data matches that of the
-// others.
+// allEqual waits, up to the given time limit, until every member has confirmed that its data matches the other
+// members' data.
 func (s *scenario) allEqual(within time.Duration) {
 	s.t.Helper()
 	start := map[*node]time.Time{}
