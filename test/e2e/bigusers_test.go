@@ -48,14 +48,14 @@ func (s *site) fill(text string) string {
 
 // start starts the server with flags and environment variables, and waits until it serves. It is
 // killed at the end of the test.
-func (s *site) start(flags, variables string) *process {
+func (s *site) start(flags, variables string) *harness.Process {
 	s.t.Helper()
 	cmd := exec.Command(etcdBinary(), strings.Fields(s.fill(flags))...)
 	cmd.Dir = s.dir
 	cmd.Env = append(harness.Environ(), strings.Fields(s.fill(variables))...)
-	p := startProcess(s.t, cmd)
-	if _, ok := p.log.await(s.t, readyLine); !ok {
-		s.t.Fatalf("the member exited with %v before it was ready:\n%s", p.cmd.ProcessState, p.log.tail(20))
+	p := harness.Start(s.t, cmd)
+	if _, ok := p.Log.Await(s.t, readyLine); !ok {
+		s.t.Fatalf("the member exited with %v before it was ready:\n%s", p.Cmd.ProcessState, p.Log.Tail(20))
 	}
 	return p
 }
@@ -116,10 +116,10 @@ func TestKubeadm(t *testing.T) {
 		first.probe("http://$METRICS" + probe)
 	}
 	first.etcdctl("https://"+first.client, "put", "k", "v")
-	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+	if err := p.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	<-p.exited
+	<-p.Exited
 	first.start(flags, "") // with existing data, the initial check from kubeadm's feature gate runs
 	if got := first.etcdctl("https://"+first.local, "get", "k", "--print-value-only"); got != "v\n" {
 		t.Errorf("etcdctl get after the restart printed %q, want v", got)
@@ -176,7 +176,7 @@ func TestBitnami(t *testing.T) {
 	for _, name := range []string{
 		"ETCD_ON_K8S=yes", "ETCD_PORT_2379_TCP=tcp://10.96.0.7:2379", "ETCD_DISASTER_RECOVERY=no",
 	} {
-		if !strings.Contains(p.log.all(), `"msg":"unrecognized environment variable","environment-variable":"`+name+`"`) {
+		if !strings.Contains(p.Log.String(), `"msg":"unrecognized environment variable","environment-variable":"`+name+`"`) {
 			t.Errorf("the log has no warning that %s has no effect", name)
 		}
 	}
@@ -226,7 +226,7 @@ func TestKubespray(t *testing.T) {
 	)
 	for _, text := range []string{`--proxy has no effect`, `--enable-v2 has no effect`,
 		`"unrecognized environment variable","environment-variable":"ETCD_LOG_PACKAGE_LEVELS=raft=DEBUG"`} {
-		if !strings.Contains(p.log.all(), text) {
+		if !strings.Contains(p.Log.String(), text) {
 			t.Errorf("the log does not have %s", text)
 		}
 	}
@@ -307,13 +307,13 @@ func TestK3s(t *testing.T) {
 	if r.StatusCode != http.StatusOK {
 		t.Errorf("health on the HTTP port: %s", r.Status)
 	}
-	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+	if err := p.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	<-p.exited
+	<-p.Exited
 	write(k3sFile + "force-new-cluster: true\n")
 	p = s.start("--config-file=$DIR/config", "")
-	if !strings.Contains(p.log.all(), `"msg":"forcing restart member"`) {
+	if !strings.Contains(p.Log.String(), `"msg":"forcing restart member"`) {
 		t.Errorf("the log does not mention the forced new cluster")
 	}
 	if got := s.etcdctl("https://"+s.local, "get", "k", "--print-value-only"); got != "v\n" {

@@ -187,7 +187,7 @@ func hasLines(printed string, lines []string) bool {
 type shell struct {
 	s   *docSession
 	in  io.Writer
-	out *logTail
+	out *harness.Log
 	n   int // number of commands so far
 }
 
@@ -196,7 +196,7 @@ func (s *docSession) openShell() *shell {
 	cmd := exec.Command("bash", "-o", "pipefail")
 	cmd.Dir, cmd.SysProcAttr = s.home, &syscall.SysProcAttr{Setpgid: true}
 	cmd.Env = append(harness.Environ(), s.exports...)
-	sh := &shell{s: s, in: must(cmd.StdinPipe())(s.t), out: &logTail{harness.NewLog()}}
+	sh := &shell{s: s, in: must(cmd.StdinPipe())(s.t), out: harness.NewLog()}
 	cmd.Stdout, cmd.Stderr = sh.out, sh.out
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
@@ -224,8 +224,8 @@ func (sh *shell) enter(command string) string {
 		return ""
 	}
 	for name, p := range sh.s.servers {
-		if _, ok := p.log.await(t, readyLine); !ok && p.cmd.ProcessState.ExitCode() != 0 {
-			t.Fatalf("%s exited with %v before it was ready", name, p.cmd.ProcessState)
+		if _, ok := p.Log.Await(t, readyLine); !ok && p.Cmd.ProcessState.ExitCode() != 0 {
+			t.Fatalf("%s exited with %v before it was ready", name, p.Cmd.ProcessState)
 		}
 	}
 	if strings.Contains(command, "--endpoints=") { // etcdctl rejects a flag together with its variable
@@ -251,13 +251,13 @@ func (sh *shell) run(command string) (printed, code string) {
 	sh.s.t.Helper()
 	sh.n++
 	end := fmt.Sprintf("-- command %d ended with ", sh.n)
-	before := len(sh.out.all())
+	before := len(sh.out.String())
 	fmt.Fprintf(sh.in, "{ %s\n} </dev/null\necho \"\n%s$?\"\n", command, end)
-	line, ok := sh.out.await(sh.s.t, end)
+	line, ok := sh.out.Await(sh.s.t, end)
 	if !ok {
 		sh.s.t.Fatalf("%s ended the shell", command)
 	}
-	printed, _, _ = strings.Cut(sh.out.all()[before:], "\n"+end)
+	printed, _, _ = strings.Cut(sh.out.String()[before:], "\n"+end)
 	return printed, strings.TrimPrefix(line, end)
 }
 
@@ -268,11 +268,11 @@ type docSession struct {
 	home    string
 	ports   map[string]string
 	exports []string
-	servers map[string]*process // by name
+	servers map[string]*harness.Process // by name
 }
 
 func newDocSession(t *testing.T) *docSession {
-	s := &docSession{t: t, home: t.TempDir(), ports: map[string]string{}, servers: map[string]*process{}}
+	s := &docSession{t: t, home: t.TempDir(), ports: map[string]string{}, servers: map[string]*harness.Process{}}
 	if err := os.Symlink(harness.BinDir(), filepath.Join(s.home, "bin")); err != nil {
 		t.Fatal(err)
 	}
@@ -295,14 +295,13 @@ func (s *docSession) translate(text string) string {
 func (s *docSession) serve(text string) {
 	s.t.Helper()
 	name := regexp.MustCompile(`--name (\S+)`).FindStringSubmatch(text)[1]
-	s.servers[name] = startProcess(s.t, s.command("exec "+strings.TrimSpace(text)))
+	s.servers[name] = harness.Start(s.t, s.command("exec "+strings.TrimSpace(text)))
 }
 
 // kill kills the server with this name, if there is one.
 func (s *docSession) kill(name string) {
 	if p := s.servers[name]; p != nil {
-		_ = p.cmd.Process.Kill()
-		<-p.exited
+		p.Kill()
 		delete(s.servers, name)
 	}
 }

@@ -54,7 +54,7 @@ func TestEncryption(t *testing.T) {
 		})
 		if c.end == encrypted {
 			write(second + first)
-			m.log.await(t, `the key that protects this member is now \"second\"`)
+			m.Log.Await(t, `the key that protects this member is now \"second\"`)
 			write(second)
 			m.kill()
 			for _, name := range dataFiles(t, m.dir) {
@@ -68,7 +68,7 @@ func TestEncryption(t *testing.T) {
 				t.Fatal("it starts without the key")
 			}
 			m.awaitExit()
-			if code, said := m.cmd.ProcessState.ExitCode(), m.log.all(); code != 1 ||
+			if code, said := m.Cmd.ProcessState.ExitCode(), m.Log.String(); code != 1 ||
 				!strings.Contains(said, `is encrypted under the key "second" (file); start with --encryption-key and that key`) {
 				t.Errorf("without the key it ended with code %d:\n%s", code, said)
 			}
@@ -108,14 +108,14 @@ func TestLatePlugin(t *testing.T) {
 	m := newMember(t, filepath.Join(t.TempDir(), "data"), "--encryption-key=kms:unix://"+socket)
 	for range 2 { // a new member, and one that restarts
 		m.launch()
-		m.log.await(t, "waiting for the KMS")
+		m.Log.Await(t, "waiting for the KMS")
 		plugin := grpc.NewServer()
 		kms.RegisterKeyManagementServiceServer(plugin, kmsPlugin{})
 		l := must(net.Listen("unix", socket))(t)
 		ended := make(chan error, 1)
 		go func() { ended <- plugin.Serve(l) }()
 		if !m.awaitReady() {
-			t.Fatalf("the member did not start:\n%s", m.log.tail(20))
+			t.Fatalf("the member did not start:\n%s", m.Log.Tail(20))
 		}
 		plugin.Stop()
 		if err := <-ended; err != nil {

@@ -202,11 +202,11 @@ func (st *stopped) check(t *testing.T, dir string, damaged []string) string {
 	m := newMember(t, dir, st.args...)
 	m.launch()
 	if !m.awaitReady() {
-		<-m.exited
-		if code := m.cmd.ProcessState.ExitCode(); code != 1 {
-			t.Errorf("the refused start ended with %v, want exit code 1\n%s", m.cmd.ProcessState, m.log.tail(20))
+		<-m.Exited
+		if code := m.Cmd.ProcessState.ExitCode(); code != 1 {
+			t.Errorf("the refused start ended with %v, want exit code 1\n%s", m.Cmd.ProcessState, m.Log.Tail(20))
 		}
-		st.wantNamed(t, m.log.all(), damaged)
+		st.wantNamed(t, m.Log.String(), damaged)
 		return "refused"
 	}
 	defer m.kill()
@@ -239,7 +239,7 @@ func (st *stopped) compare(t *testing.T, m *member, cli *clientv3.Client, damage
 	defer cancel()
 	go func() {
 		select {
-		case <-m.exited:
+		case <-m.Exited:
 			cancel()
 		case <-watching.Done():
 		}
@@ -251,8 +251,8 @@ func (st *stopped) compare(t *testing.T, m *member, cli *clientv3.Client, damage
 		}
 	}
 	if err != nil {
-		m.log.await(t, "history cannot be read")
-		st.wantNamed(t, m.log.all(), damaged)
+		m.Log.Await(t, "history cannot be read")
+		st.wantNamed(t, m.Log.String(), damaged)
 		return "served without history"
 	}
 	return "served"
@@ -262,10 +262,10 @@ func (st *stopped) compare(t *testing.T, m *member, cli *clientv3.Client, damage
 func (st *stopped) wantStop(t *testing.T, m *member, damaged []string) string {
 	t.Helper()
 	m.awaitExit()
-	if code := m.cmd.ProcessState.ExitCode(); code != 1 {
-		t.Errorf("the member ended with %v, want exit code 1", m.cmd.ProcessState)
+	if code := m.Cmd.ProcessState.ExitCode(); code != 1 {
+		t.Errorf("the member ended with %v, want exit code 1", m.Cmd.ProcessState)
 	}
-	st.wantNamed(t, m.log.all(), damaged)
+	st.wantNamed(t, m.Log.String(), damaged)
 	return "stopped at the read"
 }
 

@@ -55,7 +55,7 @@ func TestFloods(t *testing.T) {
 		return after.goroutines <= before.goroutines+40 && after.heap <= before.heap+48<<20
 	})
 	t.Logf("before: %+v, after: %+v", before, after)
-	if strings.Contains(m.log.all(), "panic") {
+	if strings.Contains(m.Log.String(), "panic") {
 		t.Error("something panicked; see the log")
 	}
 	m.terminate()

@@ -23,6 +23,6 @@ func TestHeaderFieldsLogged(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		m.log.await(t, `http2: decoded hpack field header field "x-balancer" = "`+v+`"`)
+		m.Log.Await(t, `http2: decoded hpack field header field "x-balancer" = "`+v+`"`)
 	}
 }

@@ -18,7 +18,7 @@ import (
 // awaitLine waits until the member has logged a line that contains the given text.
 func (m *member) awaitLine(text string) string {
 	m.t.Helper()
-	line, ok := m.log.await(m.t, text)
+	line, ok := m.Log.Await(m.t, text)
 	if !ok {
 		m.t.Fatalf("the member ended without the log line %q", text)
 	}
@@ -101,21 +101,21 @@ func TestMembersWithOtherData(t *testing.T) {
 	members[1].launch()
 	for _, m := range members[:2] {
 		if !m.awaitReady() {
-			t.Fatalf("the member did not become ready:\n%s", m.log.tail(20))
+			t.Fatalf("the member did not become ready:\n%s", m.Log.Tail(20))
 		}
 		m.awaitLine("initial corruption checking passed; no corruption")
 	}
 	odd := members[2]
 	odd.launch()
 	odd.awaitExit()
-	if code := odd.cmd.ProcessState.ExitCode(); code != 1 {
+	if code := odd.Cmd.ProcessState.ExitCode(); code != 1 {
 		t.Errorf("exit code %d, want 1", code)
 	}
 	for _, text := range []string{
 		"found different hash values from remote peer", "checkInitialHashKV failed",
 		"found data inconsistency with peers", "discovery failed",
 	} {
-		if !strings.Contains(odd.log.all(), text) {
+		if !strings.Contains(odd.Log.String(), text) {
 			t.Errorf("the log does not say %q", text)
 		}
 	}
@@ -182,7 +182,7 @@ func TestMaintenanceByItself(t *testing.T) {
 			t.Fatal(err)
 		}
 		const completed = "completed auto periodic compaction"
-		if log := m.log.all(); strings.Contains(log, completed) && !strings.Contains(log, "became leader at term") {
+		if log := m.Log.String(); strings.Contains(log, completed) && !strings.Contains(log, "became leader at term") {
 			t.Errorf("member %x has compacted, but was never the leader", own.Header.MemberId)
 		}
 		if own.Header.MemberId == st.Leader {
@@ -196,7 +196,7 @@ func TestMaintenanceByItself(t *testing.T) {
 		t.Errorf("got log line %s, want a warning with the response type", line)
 	}
 	members[0].awaitLine(`"apply request took too long"`)
-	if strings.Contains(members[0].log.all(), "a-secret-value") {
+	if strings.Contains(members[0].Log.String(), "a-secret-value") {
 		t.Error("a value is in the log")
 	}
 	if r, err := c.AlarmList(ctx); err != nil || len(r.Alarms) > 0 {
@@ -207,8 +207,8 @@ func TestMaintenanceByItself(t *testing.T) {
 	m.terminate()
 	m.launch()
 	if !m.awaitReady() { // on a file system without locks
-		if !strings.Contains(m.log.all(), "memory-mlock") {
-			t.Fatalf("the member did not become ready:\n%s", m.log.tail(20))
+		if !strings.Contains(m.Log.String(), "memory-mlock") {
+			t.Fatalf("the member did not become ready:\n%s", m.Log.Tail(20))
 		}
 		m.args = m.args[:len(m.args)-1]
 		m.start()

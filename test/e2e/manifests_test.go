@@ -50,7 +50,7 @@ func commandIn(t *testing.T, file, kind string) []string {
 
 // startCommand runs the command of a manifest. The trailing arguments are pairs of old and new strings, which
 // replace things such as addresses and directories.
-func startCommand(t *testing.T, command []string, replace ...string) *process {
+func startCommand(t *testing.T, command []string, replace ...string) *harness.Process {
 	t.Helper()
 	replacer := strings.NewReplacer(replace...)
 	args := make([]string, len(command)-1)
@@ -62,7 +62,7 @@ func startCommand(t *testing.T, command []string, replace ...string) *process {
 		harness.Environ(),
 		"ETCD_PORT_2379_TCP=tcp://10.0.0.1:2379",
 	) // Kubernetes sets such variables for services
-	return startProcess(t, cmd)
+	return harness.Start(t, cmd)
 }
 
 // healthy checks the HTTP endpoints that the manifests' probes use.
@@ -104,8 +104,8 @@ func TestStaticPodStarts(t *testing.T) {
 		"/var/lib/etcd", filepath.Join(t.TempDir(), "data"), "/etc/kubernetes/pki/etcd/ca.crt", a.caFile,
 		"/etc/kubernetes/pki/etcd/server.crt", server.certFile, "/etc/kubernetes/pki/etcd/server.key", server.keyFile,
 		"/etc/kubernetes/pki/etcd/peer.crt", peer.certFile, "/etc/kubernetes/pki/etcd/peer.key", peer.keyFile)
-	if _, ok := p.log.await(t, readyLine); !ok {
-		t.Fatalf("the pod's command ended:\n%s", p.log.tail(20))
+	if _, ok := p.Log.Await(t, readyLine); !ok {
+		t.Fatalf("the pod's command ended:\n%s", p.Log.Tail(20))
 	}
 	healthy(t, probes)
 	putThrough(t, "https://"+client, a.client(a.issue("kube-apiserver-etcd-client")))
@@ -116,7 +116,7 @@ func TestStatefulSetStarts(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	command := commandIn(t, "statefulset.yaml", "StatefulSet")
-	client, peers, probes, pods := [3]string{}, [3]string{}, [3]string{}, [3]*process{}
+	client, peers, probes, pods := [3]string{}, [3]string{}, [3]string{}, [3]*harness.Process{}
 	var names []string
 	for i := range pods {
 		client[i], peers[i], probes[i] = freeAddr(t), freeAddr(t), freeAddr(t)
@@ -131,8 +131,8 @@ func TestStatefulSetStarts(t *testing.T) {
 		}, names...)...)
 	}
 	for i, p := range pods {
-		if _, ok := p.log.await(t, readyLine); !ok {
-			t.Fatalf("etcd-%d exited before it was ready:\n%s", i, p.log.tail(20))
+		if _, ok := p.Log.Await(t, readyLine); !ok {
+			t.Fatalf("etcd-%d exited before it was ready:\n%s", i, p.Log.Tail(20))
 		}
 		healthy(t, probes[i])
 		putThrough(t, "http://"+client[i], nil)

@@ -37,7 +37,7 @@ type member struct {
 	wrap       []string // wrapper command, which gets the server's command line as its arguments
 
 	base *harness.Member // runs the process; launch copies the fields above into it
-	*process
+	*harness.Process
 }
 
 // startMember starts a new member with additional flags and waits until it serves. The member is killed
@@ -68,7 +68,7 @@ func (m *member) start() {
 	m.t.Helper()
 	m.launch()
 	if !m.awaitReady() {
-		m.t.Fatalf("the member did not start: %v\n%s", m.cmd.ProcessState, m.log.tail(20))
+		m.t.Fatalf("the member did not start: %v\n%s", m.Cmd.ProcessState, m.Log.Tail(20))
 	}
 }
 
@@ -78,7 +78,7 @@ func (m *member) launch() {
 	m.base.Dir, m.base.ClientAddr, m.base.PeerAddr = m.dir, m.clientAddr, m.peerAddr
 	m.base.Flags, m.base.Env, m.base.Wrapper = m.args, m.env, m.wrap
 	m.base.Launch()
-	m.process = wrapProcess(m.base.Process)
+	m.Process = m.base.Process
 }
 
 // awaitReady waits until the member serves. It returns false if the member has exited.

@@ -30,7 +30,7 @@ func startThree(t *testing.T, extra ...string) []*member {
 	}
 	for i, m := range members {
 		if !m.awaitReady() {
-			t.Fatalf("m%d did not start:\n%s", i, m.log.tail(20))
+			t.Fatalf("m%d did not start:\n%s", i, m.Log.Tail(20))
 		}
 	}
 	return members

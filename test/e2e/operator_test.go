@@ -100,7 +100,7 @@ func TestPages(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
-	m.log.await(t, "set initial cluster version")
+	m.Log.Await(t, "set initial cluster version")
 	for _, c := range []struct {
 		path string
 		code int
@@ -162,9 +162,9 @@ func TestSecondProcess(t *testing.T) {
 	second := newMember(t, m.dir)
 	second.launch()
 	second.awaitExit()
-	if code := second.cmd.ProcessState.ExitCode(); code != 1 ||
-		!strings.Contains(second.log.all(), "in use by another process") {
-		t.Errorf("a second process on the same data ended with %v:\n%s", second.cmd.ProcessState, second.log.tail(10))
+	if code := second.Cmd.ProcessState.ExitCode(); code != 1 ||
+		!strings.Contains(second.Log.String(), "in use by another process") {
+		t.Errorf("a second process on the same data ended with %v:\n%s", second.Cmd.ProcessState, second.Log.Tail(10))
 	}
 	must(m.client().Put(testContext(t), "first", "lives"))(t)
 	// The kernel releases the lock of a killed process.
@@ -181,9 +181,9 @@ func TestTakenPort(t *testing.T) {
 	second.clientAddr = m.clientAddr
 	second.launch()
 	second.awaitExit()
-	if code := second.cmd.ProcessState.ExitCode(); code != 1 ||
-		!strings.Contains(second.log.all(), m.clientAddr+": bind: address already in use") {
-		t.Errorf("a second process on the same port ended with %v:\n%s", second.cmd.ProcessState, second.log.tail(10))
+	if code := second.Cmd.ProcessState.ExitCode(); code != 1 ||
+		!strings.Contains(second.Log.String(), m.clientAddr+": bind: address already in use") {
+		t.Errorf("a second process on the same port ended with %v:\n%s", second.Cmd.ProcessState, second.Log.Tail(10))
 	}
 }
 
@@ -224,10 +224,10 @@ func TestUnusableDataDir(t *testing.T) {
 		m := newMember(t, dir)
 		m.launch()
 		m.awaitExit()
-		said := m.log.all()
-		if code := m.cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(said, reason) ||
+		said := m.Log.String()
+		if code := m.Cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(said, reason) ||
 			!strings.Contains(said, dir) {
-			t.Errorf("data directory %s: %v, want exit code 1 and %q:\n%s", dir, m.cmd.ProcessState, reason, m.log.tail(10))
+			t.Errorf("data directory %s: %v, want exit code 1 and %q:\n%s", dir, m.Cmd.ProcessState, reason, m.Log.Tail(10))
 		}
 	}
 }
@@ -239,21 +239,21 @@ func TestSignals(t *testing.T) {
 	m := startMember(t)
 	must(m.client().Put(testContext(t), "k", "v"))(t)
 	m.terminate()
-	if !strings.Contains(m.log.all(), `"received signal; shutting down","signal":"terminated"`) ||
-		!strings.Contains(m.log.all(), `"closed etcd server"`) {
-		t.Errorf("the log of a graceful stop:\n%s", m.log.tail(10))
+	if !strings.Contains(m.Log.String(), `"received signal; shutting down","signal":"terminated"`) ||
+		!strings.Contains(m.Log.String(), `"closed etcd server"`) {
+		t.Errorf("the log of a graceful stop:\n%s", m.Log.Tail(10))
 	}
 	m.start()
-	if !strings.Contains(m.log.all(), `"entries-to-apply":0`) {
+	if !strings.Contains(m.Log.String(), `"entries-to-apply":0`) {
 		t.Error("after a graceful stop, entries are applied again")
 	}
-	if err := m.cmd.Process.Signal(os.Interrupt); err != nil {
+	if err := m.Cmd.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
 	m.awaitExit()
-	if status, ok := m.cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() ||
+	if status, ok := m.Cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() ||
 		status.Signal() != syscall.SIGINT {
-		t.Errorf("after SIGINT the process ended with %v", m.cmd.ProcessState)
+		t.Errorf("after SIGINT the process ended with %v", m.Cmd.ProcessState)
 	}
 }
 
@@ -265,12 +265,12 @@ func TestIgnoredInterrupt(t *testing.T) {
 	m := newMember(t, filepath.Join(t.TempDir(), "data"))
 	m.wrap = []string{"sh", "-c", `trap "" INT; exec "$@"`, "sh"}
 	m.start()
-	if err := m.cmd.Process.Signal(os.Interrupt); err != nil {
+	if err := m.Cmd.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
 	m.awaitExit()
-	if code := m.cmd.ProcessState.ExitCode(); code != 130 {
-		t.Errorf("ended with %v, want exit code 130", m.cmd.ProcessState)
+	if code := m.Cmd.ProcessState.ExitCode(); code != 130 {
+		t.Errorf("ended with %v, want exit code 130", m.Cmd.ProcessState)
 	}
 }
 
@@ -329,7 +329,7 @@ func TestConfigurationFile(t *testing.T) {
 	if list.Members[0].Name != "from-file" {
 		t.Errorf("member name = %q, want \"from-file\"", list.Members[0].Name)
 	}
-	if line, _ := m.log.await(t, "starting an etcd server"); !strings.Contains(line, `"snapshot-count":77,`) {
+	if line, _ := m.Log.Await(t, "starting an etcd server"); !strings.Contains(line, `"snapshot-count":77,`) {
 		t.Errorf("the log of the start: %s", line)
 	}
 }
@@ -346,7 +346,7 @@ func TestEnvironment(t *testing.T) {
 		"ETCD_PORT_2379_TCP=tcp://10.0.0.1:2379",
 	}
 	m.start()
-	log := m.log.all()
+	log := m.Log.String()
 	for _, want := range []string{`"snapshot-count":78,`, `recognized and used environment variable`, `"unrecognized environment variable","environment-variable":"ETCD_ON_K8S=yes"`} {
 		if !strings.Contains(log, want) {
 			t.Errorf("the log lacks %s", want)

@@ -26,7 +26,7 @@ func TestFirstProcess(t *testing.T) {
 	m.start()
 	// Only the child of unshare is process 1.
 	var child int
-	if list := children(t, m.cmd.Process.Pid); len(list) != 1 {
+	if list := children(t, m.Cmd.Process.Pid); len(list) != 1 {
 		t.Fatalf("child processes = %q, want one", list)
 	} else if _, err := fmt.Sscan(list[0], &child); err != nil {
 		t.Fatal(err)
@@ -36,10 +36,10 @@ func TestFirstProcess(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.awaitExit()
-	if code := m.cmd.ProcessState.ExitCode(); code != 0 {
-		t.Errorf("process 1 exited with %v, want exit code 0", m.cmd.ProcessState)
+	if code := m.Cmd.ProcessState.ExitCode(); code != 0 {
+		t.Errorf("process 1 exited with %v, want exit code 0", m.Cmd.ProcessState)
 	}
-	if !strings.Contains(m.log.all(), `"msg":"closed etcd server"`) {
+	if !strings.Contains(m.Log.String(), `"msg":"closed etcd server"`) {
 		t.Error("it did not stop gracefully")
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"keelson/test/harness"
 )
 
 // TestPrometheus runs a real Prometheus with packaging/monitoring, which scrapes three members.
@@ -56,7 +58,7 @@ func TestPrometheus(t *testing.T) {
 		"--storage.tsdb.path="+dir+"/data",
 		"--web.listen-address="+addr,
 	)
-	startProcess(t, server)
+	harness.Start(t, server)
 	ask := func(path string, resp any) bool {
 		r, err := http.Get("http://" + addr + path)
 		if err != nil {

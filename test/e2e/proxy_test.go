@@ -31,7 +31,7 @@ func startProxy(t *testing.T, args ...string) (addr string) {
 	return addr
 }
 
-func startLoggedProxy(t *testing.T, args ...string) (addr string, log *logTail) {
+func startLoggedProxy(t *testing.T, args ...string) (addr string, log *harness.Log) {
 	t.Helper()
 	addr = freeAddr(t)
 	args = append(args, "--listen-addr="+addr)
@@ -41,11 +41,11 @@ func startLoggedProxy(t *testing.T, args ...string) (addr string, log *logTail) 
 	}
 	cmd := exec.Command(etcdBinary(), args...)
 	cmd.Env = harness.Environ()
-	p := startProcess(t, cmd)
-	if _, ok := p.log.await(t, readyLine); !ok {
-		t.Fatalf("%v did not start: %v\n%s", args, p.cmd.ProcessState, p.log.tail(20))
+	p := harness.Start(t, cmd)
+	if _, ok := p.Log.Await(t, readyLine); !ok {
+		t.Fatalf("%v did not start: %v\n%s", args, p.Cmd.ProcessState, p.Log.Tail(20))
 	}
-	return addr, p.log
+	return addr, p.Log
 }
 
 func clientOf(t *testing.T, addr string) *clientv3.Client {
@@ -207,7 +207,7 @@ func TestGRPCProxyCacheAndAuth(t *testing.T) {
 			}
 		}
 	}
-	log.await(t, "Resolver state updated") // the line lists the members that the proxy has found
+	log.Await(t, "Resolver state updated") // the line lists the members that the proxy has found
 	enableAuth(t, direct)
 	for i, read := range reads {
 		if err := read(); err == nil || !strings.Contains(err.Error(), "user name is empty") {

@@ -163,29 +163,29 @@ func (s *script) server(where, verb, rest string) {
 			s.awaitServing(where, n)
 		}
 	case "stop":
-		if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+		if err := p.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			s.t.Fatalf("%s: %v", where, err)
 		}
 		s.awaitEnd(where, p)
-		if status, ok := p.cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() ||
+		if status, ok := p.Cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() ||
 			status.Signal() != syscall.SIGTERM {
-			s.t.Fatalf("%s: the server exited with %v, want SIGTERM\n%s", where, p.cmd.ProcessState, p.log.tail(20))
+			s.t.Fatalf("%s: the server exited with %v, want SIGTERM\n%s", where, p.Cmd.ProcessState, p.Log.Tail(20))
 		}
 	case "start":
 		s.launch(name)
 		s.awaitServing(where, name)
 	case "exit":
 		s.awaitEnd(where, p)
-		if got := fmt.Sprint(p.cmd.ProcessState.ExitCode()); got != text {
+		if got := fmt.Sprint(p.Cmd.ProcessState.ExitCode()); got != text {
 			s.t.Fatalf("%s: the server exited with %v, want exit code %s\n%s",
-				where, p.cmd.ProcessState, text, p.log.tail(20))
+				where, p.Cmd.ProcessState, text, p.Log.Tail(20))
 		}
 	case "log":
-		if _, ok := p.log.await(s.t, text); !ok {
-			s.t.Fatalf("%s: the server exited without logging %q\n%s", where, text, p.log.tail(20))
+		if _, ok := p.Log.Await(s.t, text); !ok {
+			s.t.Fatalf("%s: the server exited without logging %q\n%s", where, text, p.Log.Tail(20))
 		}
 	case "nolog":
-		if line, found := p.log.Find(text); found {
+		if line, found := p.Log.Find(text); found {
 			s.t.Fatalf("%s: the log has the unwanted line %s", where, line)
 		}
 	}
@@ -194,15 +194,15 @@ func (s *script) server(where, verb, rest string) {
 // launch starts the command of a server.
 func (s *script) launch(name string) {
 	s.t.Helper()
-	s.servers[name] = startProcess(s.t, s.command("exec "+s.commands[name]))
+	s.servers[name] = harness.Start(s.t, s.command("exec "+s.commands[name]))
 }
 
 func (s *script) awaitServing(where, name string) {
 	s.t.Helper()
 	if p := s.servers[name]; p == nil {
 		s.t.Fatalf("%s: there is no server %s", where, name)
-	} else if _, ok := p.log.await(s.t, readyLine); !ok {
-		s.t.Fatalf("%s: %s ended with %v\n%s", where, name, p.cmd.ProcessState, p.log.tail(20))
+	} else if _, ok := p.Log.Await(s.t, readyLine); !ok {
+		s.t.Fatalf("%s: %s ended with %v\n%s", where, name, p.Cmd.ProcessState, p.Log.Tail(20))
 	}
 }
 
@@ -217,12 +217,12 @@ func (s *script) awaitApplied(urls string) {
 	}
 }
 
-func (s *script) awaitEnd(where string, p *process) {
+func (s *script) awaitEnd(where string, p *harness.Process) {
 	s.t.Helper()
 	select {
-	case <-p.exited:
+	case <-p.Exited:
 	case <-time.After(patience):
-		s.t.Fatalf("%s: timed out waiting for the server to exit\n%s", where, p.log.tail(20))
+		s.t.Fatalf("%s: timed out waiting for the server to exit\n%s", where, p.Log.Tail(20))
 	}
 }
 

@@ -20,16 +20,16 @@ func TestSignalBeforeReady(t *testing.T) {
 		m := newMember(t, filepath.Join(t.TempDir(), "data"))
 		m.args = []string{"--initial-cluster=default=http://" + m.peerAddr + ",absent=http://" + freeAddr(t)}
 		m.launch()
-		m.log.await(t, `"msg":"starting local member"`)
-		if err := m.cmd.Process.Signal(sig); err != nil {
+		m.Log.Await(t, `"msg":"starting local member"`)
+		if err := m.Cmd.Process.Signal(sig); err != nil {
 			t.Fatal(err)
 		}
 		m.awaitExit()
-		status, ok := m.cmd.ProcessState.Sys().(syscall.WaitStatus)
+		status, ok := m.Cmd.ProcessState.Sys().(syscall.WaitStatus)
 		if !ok || !status.Signaled() || status.Signal() != sig {
-			t.Errorf("after %v the member exited with %v, want termination by that signal", sig, m.cmd.ProcessState)
+			t.Errorf("after %v the member exited with %v, want termination by that signal", sig, m.Cmd.ProcessState)
 		}
-		if strings.Contains(m.log.all(), "received signal") {
+		if strings.Contains(m.Log.String(), "received signal") {
 			t.Errorf("the member logged that it received %v, want the signal not to be handled", sig)
 		}
 	}

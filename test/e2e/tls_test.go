@@ -20,7 +20,7 @@ import (
 // secureMember is one member of a TLS cluster.
 type secureMember struct {
 	name, clientAddr, peerAddr string
-	*process
+	*harness.Process
 }
 
 // startSecure starts a cluster with TLS for clients and peers, and waits until all members serve. The extra
@@ -37,8 +37,8 @@ func startSecure(t *testing.T, n int, extra func(name string) []string) []*secur
 		launchSecure(t, m, filepath.Join(t.TempDir(), "data"), strings.Join(initial, ","), extra(m.name)...)
 	}
 	for _, m := range members {
-		if _, ok := m.log.await(t, readyLine); !ok {
-			t.Fatalf("%s did not start:\n%s", m.name, m.log.tail(20))
+		if _, ok := m.Log.Await(t, readyLine); !ok {
+			t.Fatalf("%s did not start:\n%s", m.name, m.Log.Tail(20))
 		}
 	}
 	return members
@@ -53,7 +53,7 @@ func launchSecure(t *testing.T, m *secureMember, dir, initial string, extra ...s
 	}, extra...)
 	cmd := exec.Command(etcdBinary(), args...)
 	cmd.Env = harness.Environ()
-	m.process = startProcess(t, cmd)
+	m.Process = harness.Start(t, cmd)
 }
 
 func secureClient(t *testing.T, m *secureMember, c *tls.Config) *clientv3.Client {
@@ -184,9 +184,8 @@ func TestTLSCluster(t *testing.T) {
 		put(first, "4") // the existing connection still works
 		// After a restart, connections in both directions use the new certificates.
 		m := members[1]
-		_ = m.cmd.Process.Kill()
-		<-m.exited
-		args := m.cmd.Args
+		m.Kill()
+		args := m.Cmd.Args
 		launchSecure(
 			t,
 			m,
@@ -221,7 +220,7 @@ func rejectStrangers(t *testing.T, m *secureMember, ca, peerCA, stranger *author
 		}
 		line := regexp.QuoteMeta(`"msg":"rejected connection on `+row.endpoint+` endpoint","remote-addr":"127.0.0.1:`) +
 			`\d+` + regexp.QuoteMeta(`","server-name":""`) + `.*` + regexp.QuoteMeta(`"error":"`+row.reason)
-		eventually(t, "a line like "+line, func() bool { return regexp.MustCompile(line).MatchString(m.log.all()) })
+		eventually(t, "a line like "+line, func() bool { return regexp.MustCompile(line).MatchString(m.Log.String()) })
 	}
 }
 
@@ -240,21 +239,20 @@ func TestAutoTLS(t *testing.T) {
 		"starting with peer TLS", "starting with client TLS", "automatically generate certificates",
 		"serving client traffic securely",
 	} {
-		if !strings.Contains(members[0].log.all(), line) {
+		if !strings.Contains(members[0].Log.String(), line) {
 			t.Errorf("the log does not say %q", line)
 		}
 	}
 	// A restart uses the same certificates. It also adds the URL without TLS.
 	m := members[0]
-	args := m.cmd.Args
-	_ = m.cmd.Process.Kill()
-	<-m.exited
+	args := m.Cmd.Args
+	m.Kill()
 	launchSecure(t, m, strings.TrimPrefix(args[2], "--data-dir="), strings.TrimPrefix(args[3], "--initial-cluster="),
 		"--auto-tls", "--peer-auto-tls", "--listen-client-urls=https://"+m.clientAddr+",http://"+m.clientAddr)
-	if _, ok := m.log.await(t, readyLine); !ok {
+	if _, ok := m.Log.Await(t, readyLine); !ok {
 		t.Fatal("the member did not restart")
 	}
-	if strings.Contains(m.log.all(), "automatically generate certificates") {
+	if strings.Contains(m.Log.String(), "automatically generate certificates") {
 		t.Error("the certificates were made again")
 	}
 	plain, err := clientv3.New(

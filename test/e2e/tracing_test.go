@@ -161,7 +161,7 @@ func TestTracingWithoutCollector(t *testing.T) {
 		}
 	}
 	m.terminate()
-	if log := m.log.all(); strings.Contains(log, `"level":"error"`) {
+	if log := m.Log.String(); strings.Contains(log, `"level":"error"`) {
 		t.Errorf("the member logged an error:\n%s", log)
 	}
 }

@@ -199,7 +199,7 @@ func TestLogKeys(t *testing.T) {
 			t.Errorf("--log-keys=%v: want keys shown only if true; top printed:\n%s", shown, top)
 		}
 		m.terminate()
-		log := m.log.all()
+		log := m.Log.String()
 		if strings.Contains(slow, key) != shown || strings.Contains(log, key) != shown ||
 			!strings.Contains(log, "failed to apply request") {
 			t.Errorf("--log-keys=%v: want the failed request logged, and keys shown only if true; got:\n%s\n%s",
