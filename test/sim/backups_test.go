@@ -163,7 +163,7 @@ func (s *scenario) backupStatus() *keelsonv1.BackupStatusResponse {
 	var status *keelsonv1.BackupStatusResponse
 	s.c.must("a member that makes the backups", func() (ok bool) {
 		for _, b := range s.c.present() {
-			if l := b.life.Load(); l != nil && l.serves() {
+			if l := b.process.Load(); l != nil && l.serves() {
 				var err error
 				status, err = l.Backups.BackupStatus(operator.context(context.Background()), &keelsonv1.BackupStatusRequest{})
 				must(s.t, err)
@@ -372,7 +372,7 @@ func TestBackupsOfHistories(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s.backups = newBucket(t)
 			s.backups.rng = rand.New(rand.NewPCG(seed, 5))
-			rec, j := s.play()
+			rec, j := s.execute()
 			for _, problem := range rec.End.Problems {
 				t.Errorf("seed %d: %s", seed, problem)
 			}

@@ -27,11 +27,11 @@ import (
 
 // clientCall is one request. For an asynchronous request, it also acts as the Completion and the Flusher.
 type clientCall struct {
-	ctx  context.Context // carries the client's token and peer information
-	life *life
-	as   identity
-	sent []byte // copy of the request
-	done chan callResponse
+	ctx     context.Context // carries the client's token and peer information
+	process *process
+	as      identity
+	sent    []byte // copy of the request
+	done    chan callResponse
 
 	mu        sync.Mutex
 	kept      []byte
@@ -89,13 +89,13 @@ func (c *clientCall) Flusher() server.Flusher { return c }
 func (c *clientCall) Respond(msg []byte, large *wire.Frame, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	cl := c.life.node.c
+	cl := c.process.node.c
 	if c.responded {
-		cl.problem("%s responded to a call twice", c.life.node.name)
+		cl.problem("%s responded to a call twice", c.process.node.name)
 		return
 	}
 	if !bytes.Equal(c.kept, c.sent) {
-		cl.problem("%s changed a request before responding to it", c.life.node.name)
+		cl.problem("%s changed a request before responding to it", c.process.node.name)
 	}
 	if large != nil {
 		msg = large.Bytes()
@@ -122,12 +122,12 @@ func (c *clientCall) Flush() {
 }
 
 // carry sends a request to the member and decodes the response.
-func (l *life) carry(ctx context.Context, as identity, request, resp proto.Message) error {
+func (l *process) carry(ctx context.Context, as identity, request, resp proto.Message) error {
 	raw, err := proto.Marshal(request)
 	if err != nil {
 		return err
 	}
-	c := &clientCall{ctx: as.context(ctx), life: l, as: as, sent: bytes.Clone(raw), done: make(chan callResponse, 1)}
+	c := &clientCall{ctx: as.context(ctx), process: l, as: as, sent: bytes.Clone(raw), done: make(chan callResponse, 1)}
 	msg, err := c.serve(request, raw)
 	if err != nil {
 		return err
@@ -137,7 +137,7 @@ func (l *life) carry(ctx context.Context, as identity, request, resp proto.Messa
 
 // serve dispatches the request the same way as the real front end. It overwrites raw.
 func (c *clientCall) serve(request proto.Message, raw []byte) ([]byte, error) {
-	s := c.life.Server
+	s := c.process.Server
 	if r, ok := request.(*pb.RangeRequest); s.IsLearner() && !(ok && r.Serializable) {
 		return nil, errDown // a real client would try another member
 	}
@@ -168,7 +168,7 @@ func (c *clientCall) serve(request proto.Message, raw []byte) ([]byte, error) {
 }
 
 func (c *clientCall) get(raw []byte) ([]byte, error) {
-	s := c.life.Server
+	s := c.process.Server
 	var r wire.RangeRequest
 	if err := r.UnmarshalWire(raw); err != nil {
 		return nil, err
@@ -196,7 +196,7 @@ func (c *clientCall) get(raw []byte) ([]byte, error) {
 }
 
 func (c *clientCall) txn(raw []byte) ([]byte, error) {
-	s := c.life.Server
+	s := c.process.Server
 	var r wire.TxnRequest
 	if err := r.UnmarshalWire(raw); err != nil {
 		return nil, err
@@ -225,7 +225,7 @@ func begin[Q interface{ UnmarshalWire([]byte) error }](c *clientCall, raw []byte
 	if err := q.UnmarshalWire(raw); err != nil {
 		return nil, err
 	}
-	s := c.life.Server
+	s := c.process.Server
 	if cost == 0 || s.Space.HasSpace(cost) {
 		id, err := begin(q, c)
 		clear(raw)
@@ -253,9 +253,9 @@ func (c *clientCall) await(id uint64) ([]byte, error) {
 	case a := <-c.done:
 		return a.msg, a.err
 	case <-c.ctx.Done():
-		c.life.node.c.ending.Go(func() {
-			c.life.node.pause.pass(context.Background())
-			c.life.Server.Abandon(id, c.ctx.Err())
+		c.process.node.c.ending.Go(func() {
+			c.process.node.pause.pass(context.Background())
+			c.process.Server.Abandon(id, c.ctx.Err())
 			<-c.done
 		})
 		return nil, c.ctx.Err()

@@ -150,7 +150,7 @@ func (k *client) doAt(b *node, op *consistency.Operation) {
 	defer cancel()
 	op.Member = b.place
 	op.Call = k.load.c.now()
-	number, err := b.ask(ctx, func(l *life) error {
+	number, err := b.ask(ctx, func(l *process) error {
 		err := k.send(ctx, l, op)
 		for wantsLogIn(err) && ctx.Err() == nil {
 			if err = k.logIn(ctx, l); err == nil {
@@ -215,12 +215,12 @@ var (
 )
 
 // ask calls f with the member process that is running on the node, and returns that process's number.
-func (b *node) ask(ctx context.Context, f func(*life) error) (number int64, err error) {
+func (b *node) ask(ctx context.Context, f func(*process) error) (number int64, err error) {
 	passTime(ctx, time.Duration(b.place%3)*100*time.Microsecond) // latency of the request
 	if !b.pause.pass(ctx) {
 		return 0, ctx.Err()
 	}
-	l := b.life.Load()
+	l := b.process.Load()
 	if l == nil || !l.serves() {
 		return 0, errDown
 	}
@@ -256,7 +256,7 @@ func codeOf(err error) codes.Code {
 }
 
 // send sends the request to the server, as package rpc would.
-func (k *client) send(ctx context.Context, l *life, op *consistency.Operation) error {
+func (k *client) send(ctx context.Context, l *process, op *consistency.Operation) error {
 	switch op.Kind {
 	case consistency.Grant, consistency.KeepAlive, consistency.Revoke:
 		return k.sendLease(ctx, l, op)
@@ -290,7 +290,7 @@ func (k *client) send(ctx context.Context, l *life, op *consistency.Operation) e
 	return nil
 }
 
-func (k *client) sendTxn(ctx context.Context, l *life, op *consistency.Operation) error {
+func (k *client) sendTxn(ctx context.Context, l *process, op *consistency.Operation) error {
 	txn := &pb.TxnRequest{Success: requests(op.Then), Failure: requests(op.Else)}
 	for _, c := range op.If {
 		txn.Compare = append(txn.Compare, &pb.Compare{Key: []byte(c.Key), Target: pb.Compare_MOD, Result: pb.Compare_EQUAL,

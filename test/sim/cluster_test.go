@@ -23,19 +23,19 @@ const patience = 90 * time.Second
 
 // cluster is a simulated cluster. It runs inside a single synctest bubble.
 type cluster struct {
-	seed    uint64
-	planted plant
-	rng     *rand.Rand // used only by the main goroutine
-	net     *network
-	chaos   *chaos
-	journal *journal
-	start   time.Time
-	lives   atomic.Int64
-	ending  sync.WaitGroup // tracks the goroutines of member processes until they exit
-	locked  bool           // authentication is enabled
-	crowded bool           // see script
-	aim     aim
-	backups backup.Store // shared by all members; nil means no backups
+	seed     uint64
+	planted  plant
+	rng      *rand.Rand // used only by the main goroutine
+	net      *network
+	chaos    *chaos
+	journal  *journal
+	start    time.Time
+	startups atomic.Int64
+	ending   sync.WaitGroup // tracks the goroutines of member processes until they exit
+	locked   bool           // authentication is enabled
+	crowded  bool           // see script
+	aim      aim
+	backups  backup.Store // shared by all members; nil means no backups
 
 	scrubInterval time.Duration // --scrub-interval; 0 is the default
 
@@ -145,10 +145,10 @@ func (c *cluster) either(rng *rand.Rand) *node {
 }
 
 // leader returns the leader with the highest term, or nil.
-func (c *cluster) leader() (best *life) {
+func (c *cluster) leader() (best *process) {
 	term := uint64(0)
 	for _, b := range c.present() {
-		l := b.life.Load()
+		l := b.process.Load()
 		if l == nil {
 			continue
 		}
@@ -213,7 +213,7 @@ func (b *node) revive() {
 		return
 	}
 	b.c.mu.Lock()
-	down, left := b.life.Load() == nil, b.left
+	down, left := b.process.Load() == nil, b.left
 	if down && !left && b.broken {
 		b.disk.PowerOff()
 		b.crashLocked(memfs.CrashRandom)
@@ -235,7 +235,7 @@ func (b *node) revive() {
 func (c *cluster) allServe() bool {
 	return c.must("every member to serve", func() bool {
 		for _, b := range c.present() {
-			if l := b.life.Load(); l == nil || !l.serves() {
+			if l := b.process.Load(); l == nil || !l.serves() {
 				return false
 			}
 		}

@@ -215,16 +215,16 @@ func TestDamage(t *testing.T) {
 					seed = encryptedSeed
 				}
 				t.Run(fmt.Sprintf("%d members, %s, %s", members, d.name, e.name), func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) { d.play(t, seed, members, e.end) })
+					synctest.Test(t, func(t *testing.T) { d.execute(t, seed, members, e.end) })
 				})
 			}
 		}
 	}
 }
 
-// play writes to the cluster, with one member down during the second half of the writes. It then damages the
+// execute writes to the cluster, with one member down during the second half of the writes. It then damages the
 // target member's files and restarts the stopped members.
-func (d *damage) play(t *testing.T, seed uint64, members int, end func(*node)) {
+func (d *damage) execute(t *testing.T, seed uint64, members int, end func(*node)) {
 	s := newScenario(t, seed, members, d.ownDisk)
 	defer s.end()
 	s.write(70)
@@ -246,7 +246,7 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*node)) {
 	s.write(35)
 	for range d.checkpoints {
 		s.write(1)
-		l := s.b.life.Load()
+		l := s.b.process.Load()
 		s.c.must("the write", func() bool { return l.writes() >= int64(s.acked) })
 		must(t, l.Server.TakeCheckpoint(context.Background(), 2))
 	}
@@ -354,7 +354,7 @@ func (s *scenario) grow() {
 	s.revive(b)
 	s.c.promote(b)
 	s.write(5)
-	s.c.must("the new member to have every write", func() bool { return b.life.Load().writes() >= int64(s.acked) })
+	s.c.must("the new member to have every write", func() bool { return b.process.Load().writes() >= int64(s.acked) })
 }
 
 // TestOldDiskElects restores one member from an old copy of its disk and lets it elect a leader together with a
@@ -402,13 +402,13 @@ func TestOldDiskElects(t *testing.T) {
 func (s *scenario) only(b *node) {
 	s.t.Helper()
 	s.c.must("a cluster of one", func() bool {
-		l := b.life.Load()
+		l := b.process.Load()
 		return l != nil && l.serves() && len(l.Server.Machine().Members.All()) == 1 && l.writes() >= int64(s.acked)
 	})
 }
 
 // writes returns how many of the scenario's writes the member has.
-func (l *life) writes() int64 {
+func (l *process) writes() int64 {
 	var r pb.RangeResponse
 	all := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true, Serializable: true}
 	if !l.serves() || l.carry(context.Background(), identity{}, all, &r) != nil {
@@ -524,7 +524,7 @@ func (s *scenario) settles(want outcome) (stopped error) {
 			if stopped != nil {
 				return true
 			}
-			if l := b.life.Load(); l != nil {
+			if l := b.process.Load(); l != nil {
 				seen = append(seen, l.writes())
 			}
 		}

@@ -22,8 +22,8 @@ func runScenario(t *testing.T, f func(s *scenario)) {
 	})
 }
 
-func (b *node) isWithdrawn() bool { return b.life.Load().Server.Health.Withdrawn() }
-func (b *node) isFit() bool       { return b.life.Load().Server.Health.Unfit() == "" }
+func (b *node) isWithdrawn() bool { return b.process.Load().Server.Health.Withdrawn() }
+func (b *node) isFit() bool       { return b.process.Load().Server.Health.Unfit() == "" }
 
 // TestOneDiskStaysFull checks that a member withdraws while its disk is full and recovers afterward. The disk
 // stays full whatever the member deletes, as if another program took the freed space.
@@ -68,7 +68,7 @@ func TestAllDisksFull(t *testing.T) {
 		}
 		for i, b := range s.c.present() {
 			del := &pb.DeleteRangeRequest{Key: fmt.Append(nil, "k", i)}
-			err := b.life.Load().carry(context.Background(), identity{}, del, &pb.DeleteRangeResponse{})
+			err := b.process.Load().carry(context.Background(), identity{}, del, &pb.DeleteRangeResponse{})
 			if err != nil || b.isWithdrawn() {
 				s.t.Errorf("%s: delete returned %v, withdrawn is %v; want nil and false", b.name, err, b.isWithdrawn())
 			}

@@ -232,7 +232,7 @@ func (h *history) resolveDamage() {
 			return true
 		}
 		b.revive()
-		l := b.life.Load()
+		l := b.process.Load()
 		if l == nil || !l.serves() || l.Server.IsLearner() {
 			return false
 		}
@@ -271,7 +271,7 @@ func (h *history) replace(old *node) {
 	}
 }
 
-func (l *life) scrubStatus() *keelsonv1.ScrubStatusResponse {
+func (l *process) scrubStatus() *keelsonv1.ScrubStatusResponse {
 	status, err := l.Scrub.ScrubStatus(operator.context(context.Background()), nil)
 	if err != nil {
 		l.node.c.problem("scrub status of %s: %v", l.node.name, err)
@@ -283,7 +283,7 @@ func (l *life) scrubStatus() *keelsonv1.ScrubStatusResponse {
 // checkNoFalseDamage checks that the scrub reported no damage on members whose files were never damaged.
 func (c *cluster) checkNoFalseDamage() {
 	for _, b := range c.present() {
-		l := b.life.Load()
+		l := b.process.Load()
 		if l == nil || b.isDamaged() {
 			continue
 		}

@@ -37,7 +37,7 @@ func TestDivergence(t *testing.T) {
 		s.revive(s.b)
 		s.allEqual(25 * time.Second)
 
-		victim := s.b.life.Load().ID()
+		victim := s.b.process.Load().ID()
 		s.diverge(victim)
 		must(t, s.c.leader().Server.Cluster.Leader.TransferTo(t.Context(), victim))
 		if !s.c.until(10*time.Second+time.Second/4, s.b.isWithdrawn) {
@@ -62,7 +62,7 @@ func TestDivergence(t *testing.T) {
 func (s *scenario) wantWithdrawn(want ...base.MemberID) {
 	s.t.Helper()
 	for _, b := range s.c.present() {
-		l := b.life.Load()
+		l := b.process.Load()
 		if l == nil || b.hasEnded() {
 			continue
 		}
@@ -124,7 +124,7 @@ func TestDivergenceRepaired(t *testing.T) {
 					s := restartingScenario(t, 3)
 					defer s.end()
 					s.allEqual(25 * time.Second) // the next comparison is ten seconds away
-					l, start := s.b.life.Load(), time.Now()
+					l, start := s.b.process.Load(), time.Now()
 					s.diverge(l.ID())
 					if leads {
 						must(t, s.c.leader().Server.Cluster.Leader.TransferTo(t.Context(), l.ID()))
@@ -175,7 +175,7 @@ func TestDivergenceStays(t *testing.T) {
 				followers := slices.DeleteFunc(s.c.present(), func(b *node) bool { return b == leader.node })
 				var victims []base.MemberID
 				for _, b := range followers[:c.differ] {
-					victims = append(victims, b.life.Load().ID())
+					victims = append(victims, b.process.Load().ID())
 				}
 				for _, b := range followers[c.differ:][:c.down] {
 					b.powerCut(memfs.CrashKill)
@@ -190,7 +190,7 @@ func TestDivergenceStays(t *testing.T) {
 				}
 				s.wantWithdrawn(victims...)
 				for _, b := range s.c.present() {
-					if l := b.life.Load(); l != nil && len(l.Ended()) > 0 {
+					if l := b.process.Load(); l != nil && len(l.Ended()) > 0 {
 						t.Errorf("%s stopped, want it to keep running", b.name)
 					}
 				}
@@ -209,7 +209,7 @@ func (s *scenario) allEqual(within time.Duration) {
 	}
 	if !s.c.until(within, func() bool {
 		for _, b := range s.c.present() {
-			if e := b.life.Load().Server.HashCheck.Equality(); !e.Time.After(start[b]) || len(e.Different) > 0 {
+			if e := b.process.Load().Server.HashCheck.Equality(); !e.Time.After(start[b]) || len(e.Different) > 0 {
 				return false
 			}
 		}
@@ -233,7 +233,7 @@ func TestCopyIsNoWitness(t *testing.T) {
 				good := s.c.leader().node
 				others := slices.DeleteFunc(s.c.present(), func(b *node) bool { return b == good })
 				bad, copied := others[0], others[1]
-				victim := bad.life.Load().ID()
+				victim := bad.process.Load().ID()
 				s.stop(copied)
 				s.write(100) // the stopped member will now need a snapshot
 				var want []base.MemberID
@@ -265,10 +265,10 @@ func TestCopyIsNoWitness(t *testing.T) {
 					s.revive(copied) // receiving another snapshot must not change the verdict
 					passTime(t.Context(), 25*time.Second)
 					s.wantWithdrawn(want...)
-					must(t, good.life.Load().Server.HashCheck.CheckWitnesses(t.Context(), victim))
+					must(t, good.process.Load().Server.HashCheck.CheckWitnesses(t.Context(), victim))
 					return
 				}
-				if err := bad.life.Load().Server.HashCheck.CheckWitnesses(t.Context(), good.life.Load().ID()); err == nil {
+				if err := bad.process.Load().Server.HashCheck.CheckWitnesses(t.Context(), good.process.Load().ID()); err == nil {
 					t.Error("CheckWitnesses allows a repair of the correct member, want an error")
 				}
 			})

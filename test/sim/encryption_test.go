@@ -73,7 +73,7 @@ func rotateKeys(h *history, rng *rand.Rand) (end func()) {
 	h.job(func() {
 		ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 		defer cancel()
-		_, err := b.ask(ctx, func(l *life) error {
+		_, err := b.ask(ctx, func(l *process) error {
 			_, err := l.Conversion.RotateKeys(ctx, &keelsonv1.RotateKeysRequest{})
 			return err
 		})
@@ -104,7 +104,7 @@ func (c *cluster) converted() {
 		return
 	}
 	for _, b := range c.present() {
-		l, last := b.life.Load(), ""
+		l, last := b.process.Load(), ""
 		want := keelsonv1.EncryptionStatusResponse_OFF
 		if b.encrypts() {
 			want = keelsonv1.EncryptionStatusResponse_ENCRYPTED

@@ -102,40 +102,40 @@ var faults = []fault{
 	}},
 
 	{"isolation of one", 4, goOn, func(h *history, rng *rand.Rand) func() {
-		return h.on(weather{shut: true}, h.c.around(h.c.either(rng))...)
+		return h.on(linkFault{shut: true}, h.c.around(h.c.either(rng))...)
 	}},
 	{"messages of one are lost", 3, goOn, func(h *history, rng *rand.Rand) func() {
-		return h.on(weather{swallowed: true}, h.c.from(h.c.either(rng))...)
+		return h.on(linkFault{swallowed: true}, h.c.from(h.c.either(rng))...)
 	}},
 	{"messages to one are lost", 3, goOn, func(h *history, rng *rand.Rand) func() {
-		return h.on(weather{swallowed: true}, h.c.to(h.c.either(rng))...)
+		return h.on(linkFault{swallowed: true}, h.c.to(h.c.either(rng))...)
 	}},
 	{"isolation of one, power cut meanwhile", 2, goOn, func(h *history, rng *rand.Rand) func() {
 		b := h.c.either(rng)
-		end := h.on(weather{shut: true}, h.c.around(b)...)
+		end := h.on(linkFault{shut: true}, h.c.around(b)...)
 		passTime(context.Background(), time.Duration(rng.IntN(3000))*time.Millisecond)
 		cut(rng, b)()
 		return end
 	}},
 	{"one cannot dial", 2, goOn, func(h *history, rng *rand.Rand) func() {
-		return h.on(weather{shut: true}, h.c.from(h.c.either(rng))...)
+		return h.on(linkFault{shut: true}, h.c.from(h.c.either(rng))...)
 	}},
 	{"one cannot dial another", 2, goOn, func(h *history, rng *rand.Rand) func() {
 		p := h.c.some(rng, 2)
-		return h.on(weather{shut: true}, link{p[0].place, p[1].place})
+		return h.on(linkFault{shut: true}, link{p[0].place, p[1].place})
 	}},
 	{"two cannot reach each other", 2, goOn, func(h *history, rng *rand.Rand) func() {
 		p := h.c.some(rng, 2)
-		return h.on(weather{swallowed: true}, link{p[0].place, p[1].place}, link{p[1].place, p[0].place})
+		return h.on(linkFault{swallowed: true}, link{p[0].place, p[1].place}, link{p[1].place, p[0].place})
 	}},
 	{"split", 3, goOn, func(h *history, rng *rand.Rand) func() {
 		all := h.c.some(rng, len(h.c.present()))
 		n := 1 + rng.IntN(len(all)-1)
-		return h.on([]weather{{shut: true}, {swallowed: true}}[rng.IntN(2)], between(all[:n], all[n:])...)
+		return h.on([]linkFault{{shut: true}, {swallowed: true}}[rng.IntN(2)], between(all[:n], all[n:])...)
 	}},
 	{"flapping", 2, goOn, flapping},
 	{"slow roads", 3, goOn, func(h *history, rng *rand.Rand) func() {
-		w := weather{
+		w := linkFault{
 			delay:  time.Duration(rng.IntN(150)) * time.Millisecond,
 			jitter: time.Duration(rng.IntN(400)) * time.Millisecond,
 		}
@@ -236,7 +236,7 @@ func cutAtStep(h *history, rng *rand.Rand) (end func()) {
 }
 
 func flapping(h *history, rng *rand.Rand) (end func()) {
-	links, w := h.c.around(h.c.either(rng)), []weather{{shut: true}, {swallowed: true}}[rng.IntN(2)]
+	links, w := h.c.around(h.c.either(rng)), []linkFault{{shut: true}, {swallowed: true}}[rng.IntN(2)]
 	ctx, cancel := context.WithCancel(context.Background())
 	done := h.job(func() {
 		for ctx.Err() == nil {
@@ -250,7 +250,7 @@ func flapping(h *history, rng *rand.Rand) (end func()) {
 }
 
 func moveLeader(h *history, rng *rand.Rand) (end func()) {
-	to := h.c.some(rng, 1)[0].life.Load()
+	to := h.c.some(rng, 1)[0].process.Load()
 	h.job(func() {
 		if l := h.c.leader(); l != nil && to != nil {
 			ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
@@ -271,7 +271,7 @@ func compact(h *history, rng *rand.Rand) (end func()) {
 	h.job(func() {
 		ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 		defer cancel()
-		_, err := b.ask(ctx, func(l *life) error {
+		_, err := b.ask(ctx, func(l *process) error {
 			return l.carry(ctx, operator, &pb.CompactionRequest{Revision: at, Physical: physical}, &pb.CompactionResponse{})
 		})
 		h.c.journal.note("compaction at %d through %s: %v", at, b.name, err)
@@ -284,7 +284,7 @@ func defragment(h *history, rng *rand.Rand) (end func()) {
 	h.job(func() {
 		ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 		defer cancel()
-		_, err := b.ask(ctx, func(l *life) error {
+		_, err := b.ask(ctx, func(l *process) error {
 			_, err := l.Server.Defragment(ctx, &pb.DefragmentRequest{})
 			return err
 		})
@@ -301,7 +301,7 @@ func (h *history) driveOf(b *node) *drive {
 }
 
 // on applies the faults in w to the given links until the returned function is called.
-func (h *history) on(w weather, links ...link) (end func()) {
+func (h *history) on(w linkFault, links ...link) (end func()) {
 	h.c.net.change(w, links...)
 	return func() { h.c.net.heal(links...) }
 }

@@ -136,7 +136,7 @@ func TestNetworkFaults(t *testing.T) {
 			t.Errorf("Read() = %q, %v; want \"frozen\"", buf[:k], err)
 		}
 
-		n.change(weather{swallowed: true}, link{0, 1})
+		n.change(linkFault{swallowed: true}, link{0, 1})
 		if _, err := near.Write([]byte("lost")); err != nil {
 			t.Errorf("who writes cannot know: %v", err)
 		}
@@ -154,7 +154,7 @@ func TestNetworkFaults(t *testing.T) {
 			t.Errorf("a connection that lost bytes is still open: %v", err)
 		}
 
-		n.change(weather{shut: true}, link{0, 1})
+		n.change(linkFault{shut: true}, link{0, 1})
 		if _, err := n.dial(t.Context(), 0, address(1), func() bool { return false }); !errors.Is(err, errRefused) {
 			t.Errorf("a dial along a shut road: %v", err)
 		}

@@ -61,8 +61,8 @@ type script struct {
 	twice bool
 }
 
-// play runs the history and returns what was recorded. It must be called inside a synctest bubble.
-func (s script) play() (*consistency.Record, *journal) {
+// execute runs the history and returns what was recorded. It must be called inside a synctest bubble.
+func (s script) execute() (*consistency.Record, *journal) {
 	c := newCluster(s.seed, s.members, s.planted)
 	c.crowded = s.crowded
 	c.scrubInterval = 5 * time.Second
@@ -244,7 +244,7 @@ func (h *history) finish(rec *consistency.Record) {
 		b := c.some(c.rng, 1)[0]
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
-		_, err := b.ask(ctx, func(l *life) error {
+		_, err := b.ask(ctx, func(l *process) error {
 			var r pb.PutResponse
 			if err := l.carry(
 				ctx,
@@ -293,7 +293,7 @@ func (c *cluster) equal(revision int64) (all []consistency.MemberEnd) {
 func (c *cluster) states(revision int64) (all []consistency.MemberEnd) {
 	for _, b := range c.present() {
 		ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
-		_, err := b.ask(ctx, func(l *life) error {
+		_, err := b.ask(ctx, func(l *process) error {
 			hash, err := l.Server.HashKV(ctx, &pb.HashKVRequest{Revision: revision})
 			if err != nil {
 				return err

@@ -74,7 +74,7 @@ func TestPlantedFaultsAreFound(t *testing.T) {
 		t.Run(string(p.plant), func(t *testing.T) {
 			for seed := uint64(1); seed <= 20; seed++ {
 				s := script{seed: seed, members: 3, steps: 6, planted: p.plant, only: p.only}
-				rec, _ := play(t, s)
+				rec, _ := execute(t, s)
 				said := strings.Join(consistency.Check(rec, "").Problems, "\n")
 				for _, text := range p.says {
 					if strings.Contains(said, text) {

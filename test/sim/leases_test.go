@@ -59,7 +59,7 @@ func (k *client) hang(lease int64) {
 	}
 }
 
-func (k *client) sendLease(ctx context.Context, l *life, op *consistency.Operation) error {
+func (k *client) sendLease(ctx context.Context, l *process, op *consistency.Operation) error {
 	switch op.Kind {
 	case consistency.Grant:
 		var r pb.LeaseGrantResponse

@@ -63,20 +63,20 @@ var outages = []outage{
 		return nil
 	}, 1},
 
-	partition("connections refused forever", weather{shut: true}, (*cluster).around),
-	partition("outgoing connections refused forever", weather{shut: true}, (*cluster).from),
-	partition("incoming connections refused forever", weather{shut: true}, (*cluster).to),
-	partition("outgoing connections filtered forever", weather{filtered: true}, (*cluster).from),
-	partition("incoming connections filtered forever", weather{filtered: true}, (*cluster).to),
-	partition("packets lost forever", weather{swallowed: true}, (*cluster).around),
-	partition("outgoing packets lost forever", weather{swallowed: true}, (*cluster).from),
-	partition("incoming packets lost forever", weather{swallowed: true}, (*cluster).to),
+	partition("connections refused forever", linkFault{shut: true}, (*cluster).around),
+	partition("outgoing connections refused forever", linkFault{shut: true}, (*cluster).from),
+	partition("incoming connections refused forever", linkFault{shut: true}, (*cluster).to),
+	partition("outgoing connections filtered forever", linkFault{filtered: true}, (*cluster).from),
+	partition("incoming connections filtered forever", linkFault{filtered: true}, (*cluster).to),
+	partition("packets lost forever", linkFault{swallowed: true}, (*cluster).around),
+	partition("outgoing packets lost forever", linkFault{swallowed: true}, (*cluster).from),
+	partition("incoming packets lost forever", linkFault{swallowed: true}, (*cluster).to),
 	// Either end of a broken link may be the one that cannot reach the leader.
 	{"one link cut forever", func(h *history, _ *rand.Rand, b, other *node) func() {
-		return h.on(weather{swallowed: true}, link{b.place, other.place}, link{other.place, b.place})
+		return h.on(linkFault{swallowed: true}, link{b.place, other.place}, link{other.place, b.place})
 	}, 2},
 	{"one link cut one way forever", func(h *history, _ *rand.Rand, b, other *node) func() {
-		return h.on(weather{swallowed: true}, link{b.place, other.place})
+		return h.on(linkFault{swallowed: true}, link{b.place, other.place})
 	}, 2},
 
 	fullForever("whole disk full forever", wholeDisk),
@@ -92,7 +92,7 @@ var diskOutages = []string{
 	"disk stalled forever", "whole disk full forever", "raft log disk full forever", "data disk full forever",
 }
 
-func partition(name string, w weather, links func(*cluster, *node) []link) outage {
+func partition(name string, w linkFault, links func(*cluster, *node) []link) outage {
 	return outage{name, func(h *history, _ *rand.Rand, b, _ *node) func() { return h.on(w, links(h.c, b)...) }, 1}
 }
 
@@ -107,7 +107,7 @@ func fullForever(name string, v volume) outage {
 // fits on the disk, so the member must serve like any other.
 func snapshotOntoSmallDisk(h *history, rng *rand.Rand, b, _ *node) (end func()) {
 	b.shrinkDisk(rng)
-	reconnect := h.on(weather{shut: true}, h.c.around(b)...)
+	reconnect := h.on(linkFault{shut: true}, h.c.around(b)...)
 	h.awaitWrites(200)
 	reconnect()
 	return nil
@@ -135,7 +135,7 @@ func damageNeededEntry(h *history, _ *rand.Rand, b, other *node) (end func()) {
 	}
 	c := h.c
 	leader := c.leader()
-	reconnect := h.on(weather{shut: true}, c.around(other)...)
+	reconnect := h.on(linkFault{shut: true}, c.around(other)...)
 	h.awaitWrites(3)
 	b.stop() // a restart empties the entry cache
 	c.must("the shutdown of "+b.name, b.hasEnded)
@@ -150,7 +150,7 @@ func damageNeededEntry(h *history, _ *rand.Rand, b, other *node) (end func()) {
 	}
 	c.mu.Unlock()
 
-	if l := b.life.Load(); l != nil && leader != nil && leader.node == b {
+	if l := b.process.Load(); l != nil && leader != nil && leader.node == b {
 		c.until(probeTime, func() bool {
 			now := c.leader()
 			if now != nil && now != l {
@@ -307,7 +307,7 @@ func (v *visitor) checkProbes() {
 	}
 	committed := leader.Server.Applied()
 	released := v.h.c.until(maxDowntime, func() bool {
-		l := v.node.life.Load()
+		l := v.node.process.Load()
 		return l == nil || !l.serves() || l.Server.Applied() >= committed || l.Server.Health.Withdrawn()
 	})
 	if !released {
@@ -348,7 +348,7 @@ func (v *visitor) send(op consistency.Operation) bool {
 func (v *visitor) probe(path string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	_, err := v.node.ask(ctx, func(l *life) error {
+	_, err := v.node.ask(ctx, func(l *process) error {
 		pages := httpserver.NewMetricsHandler(httpserver.Config{
 			Health: l.Server, Problems: l.Server.Health.ProblemTexts, Storage: l.Server.Health, Observe: l.metrics,
 			Metrics: http.NotFoundHandler(), Logger: zap.NewNop(),
@@ -403,7 +403,7 @@ func TestLivenessCheckFails(t *testing.T) {
 			})
 		}, 2},
 	} {
-		rec, _ := play(t, script{seed: 1, members: 3, outages: []outage{o}})
+		rec, _ := execute(t, script{seed: 1, members: 3, outages: []outage{o}})
 		const want = "was unavailable for"
 		if got := strings.Join(rec.End.Problems, "\n"); !strings.Contains(got, want) {
 			t.Errorf("%s: got the problems %q, want one that contains %q", o.name, got, want)

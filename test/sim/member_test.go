@@ -77,11 +77,11 @@ type node struct {
 	failure error // why the member last exited or refused to start
 	exits   int   // how many times the member has exited or refused to start
 
-	life atomic.Pointer[life] // nil while the member is down
+	process atomic.Pointer[process] // nil while the member is down
 }
 
-// life is one run of a member, from startup to exit.
-type life struct {
+// process is one run of a member, from startup to exit.
+type process struct {
 	*app.Member
 	node   *node
 	disk   *memfs.Mem    // the disk at startup; a power cut gives the node a new one
@@ -93,7 +93,7 @@ type life struct {
 	metrics *observability.Metrics
 }
 
-func (l *life) isGone() bool {
+func (l *process) isGone() bool {
 	select {
 	case <-l.gone:
 		return true
@@ -103,7 +103,7 @@ func (l *life) isGone() bool {
 }
 
 // serves reports whether the member serves clients.
-func (l *life) serves() bool {
+func (l *process) serves() bool {
 	select {
 	case <-l.Server.Ready():
 		return !l.isGone()
@@ -139,7 +139,7 @@ func (b *node) start(ctx context.Context) error {
 		b.c.mu.Unlock()
 		return cmp.Or(err, ctx.Err())
 	}
-	l := &life{node: b, disk: b.disk, number: b.c.lives.Add(1), gone: make(chan struct{})}
+	l := &process{node: b, disk: b.disk, number: b.c.startups.Add(1), gone: make(chan struct{})}
 	d := newDrive(b.disk, rand.New(rand.NewPCG(b.c.seed, uint64(l.number))), b.c.planted)
 	b.drive, b.broken = d, false
 	if b.again {
@@ -202,7 +202,7 @@ func (b *node) start(ctx context.Context) error {
 		Handler:  httpserver.LimitStalls(l.PeerHandler(), clock.Real{}, peerPatience),
 		ErrorLog: log.New(io.Discard, "", 0),
 	}
-	b.life.Store(l)
+	b.process.Store(l)
 	b.c.ending.Go(func() { _ = l.server.Serve(l.host) })
 	b.c.ending.Go(func() { b.watch(l) })
 	return nil
@@ -255,7 +255,7 @@ func (b *node) isDamaged() bool {
 }
 
 // watch stops the member if it reports an unrecoverable error, just as a real process would exit.
-func (b *node) watch(l *life) {
+func (b *node) watch(l *process) {
 	select {
 	case <-l.gone:
 	case err := <-l.Server.Failure():
@@ -271,12 +271,12 @@ func (b *node) watch(l *life) {
 		if !expected {
 			b.c.problem("%s stopped by itself: %v", b.name, err)
 		}
-		if b.life.CompareAndSwap(l, nil) {
+		if b.process.CompareAndSwap(l, nil) {
 			b.c.journal.note("%s fails: %v", b.name, err)
 			l.die()
 		}
 	case <-l.Server.Cluster.Removed():
-		if b.life.CompareAndSwap(l, nil) {
+		if b.process.CompareAndSwap(l, nil) {
 			b.c.journal.note("%s ends: it was removed", b.name)
 			l.die()
 		}
@@ -285,7 +285,7 @@ func (b *node) watch(l *life) {
 
 // die removes the member from the network and stops it. Its last writes go to a disk that is no
 // longer used.
-func (l *life) die() {
+func (l *process) die() {
 	close(l.gone)
 	_ = l.host.Close()
 	l.node.c.net.cutOff(l.node.place)
@@ -294,7 +294,7 @@ func (l *life) die() {
 }
 
 // abandon stops the member's goroutines without a graceful shutdown.
-func (l *life) abandon() {
+func (l *process) abandon() {
 	// Mark the server as failed, so that Stop does not wait for the other members.
 	l.Server.Failed(memfs.ErrPowerLost)
 	l.node.c.ending.Go(func() { _ = l.Stop() })
@@ -306,7 +306,7 @@ func (b *node) powerCut(mode memfs.CrashMode) {
 	b.broken = true
 	b.disk.PowerOff()
 	b.c.journal.note("power cut at %s, %v", b.name, mode)
-	l := b.life.Swap(nil)
+	l := b.process.Swap(nil)
 	b.crashLocked(mode)
 	b.c.mu.Unlock()
 	if l != nil {
@@ -338,7 +338,7 @@ func (b *node) stop() {
 		b.powerCut(memfs.CrashKill)
 		return
 	}
-	l := b.life.Swap(nil)
+	l := b.process.Swap(nil)
 	if l == nil {
 		return
 	}

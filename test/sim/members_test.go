@@ -40,7 +40,7 @@ func replaceMember(h *history, rng *rand.Rand) (end func()) {
 
 // promote promotes a learner.
 func (c *cluster) promote(b *node) {
-	c.change("the promotion of "+b.name, func(ctx context.Context, l *life) error {
+	c.change("the promotion of "+b.name, func(ctx context.Context, l *process) error {
 		_, err := l.Server.Cluster.MemberPromote(ctx, &pb.MemberPromoteRequest{ID: b.id})
 		return err
 	}, func(ms []*pb.Member) bool {
@@ -56,7 +56,7 @@ func (c *cluster) expect() *node {
 	b.left = true // not a member yet
 	c.mu.Unlock()
 	var members []*pb.Member
-	ok := c.change("the joining of "+b.name, func(ctx context.Context, l *life) error {
+	ok := c.change("the joining of "+b.name, func(ctx context.Context, l *process) error {
 		_, err := l.Server.Cluster.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{b.url()}, IsLearner: true})
 		return err
 	}, func(ms []*pb.Member) bool { members = ms; return withURL(ms, b.url()) != nil })
@@ -108,7 +108,7 @@ func (h *history) join() *node {
 
 // remove removes a member from the cluster and stops its machine.
 func (c *cluster) remove(b *node) {
-	ok := c.change("the removal of "+b.name, func(ctx context.Context, l *life) error {
+	ok := c.change("the removal of "+b.name, func(ctx context.Context, l *process) error {
 		res, err := l.Server.Cluster.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 		if err != nil {
 			return err
@@ -126,7 +126,7 @@ func (c *cluster) remove(b *node) {
 }
 
 // change retries a membership change on the leader until the change is applied.
-func (c *cluster) change(what string, ask func(context.Context, *life) error, done func([]*pb.Member) bool) bool {
+func (c *cluster) change(what string, ask func(context.Context, *process) error, done func([]*pb.Member) bool) bool {
 	c.journal.note("%s begins", what)
 	ok := c.until(2*patience, func() bool {
 		l := c.leader()

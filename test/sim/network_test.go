@@ -18,8 +18,8 @@ import (
 // link identifies the connections from one node to another, in one direction.
 type link struct{ from, to int }
 
-// weather holds the faults of a link.
-type weather struct {
+// linkFault holds the faults of a link.
+type linkFault struct {
 	shut      bool          // connections are closed and new ones are refused
 	swallowed bool          // all bytes are lost
 	filtered  bool          // connections dialed along the link lose all bytes, in both directions
@@ -32,9 +32,9 @@ type weather struct {
 type network struct {
 	mu     sync.Mutex
 	rng    *rand.Rand
-	usual  weather
-	links  map[link]weather // links with faults
-	hosts  map[string]*host // by address
+	usual  linkFault
+	links  map[link]linkFault // links with faults
+	hosts  map[string]*host   // by address
 	places map[string]int
 	frozen map[int]bool // nodes that neither send nor receive
 	conns  []*conn      // a slice, because a map's order would depend on pointer values and break replay
@@ -47,8 +47,8 @@ var (
 
 func newNetwork(seed uint64) *network {
 	return &network{
-		rng: rand.New(rand.NewPCG(seed, 1)), usual: weather{delay: 200 * time.Microsecond, jitter: 2 * time.Millisecond},
-		links: map[link]weather{}, hosts: map[string]*host{}, places: map[string]int{}, frozen: map[int]bool{},
+		rng: rand.New(rand.NewPCG(seed, 1)), usual: linkFault{delay: 200 * time.Microsecond, jitter: 2 * time.Millisecond},
+		links: map[link]linkFault{}, hosts: map[string]*host{}, places: map[string]int{}, frozen: map[int]bool{},
 	}
 }
 
@@ -115,13 +115,13 @@ func (addr) Network() string  { return "tcp" }
 func (a addr) String() string { return string(a) }
 
 // on returns the faults in effect on the given link.
-func (n *network) on(r link) weather {
+func (n *network) on(r link) linkFault {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.onLocked(r)
 }
 
-func (n *network) onLocked(r link) weather {
+func (n *network) onLocked(r link) linkFault {
 	if w, ok := n.links[r]; ok {
 		return w
 	}
@@ -185,7 +185,7 @@ func (n *network) dial(ctx context.Context, from int, to string, gone func() boo
 
 // change sets the faults of the given links. If the links now refuse connections, it also closes the existing
 // ones.
-func (n *network) change(w weather, links ...link) {
+func (n *network) change(w linkFault, links ...link) {
 	n.mu.Lock()
 	for _, r := range links {
 		n.links[r] = w

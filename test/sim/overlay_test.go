@@ -52,7 +52,7 @@ func TestReplay(t *testing.T) {
 	// Together these seeds cover both cluster sizes, encryption, authentication and damaged files.
 	for _, seed := range []uint64{3, 4, 5, 6} {
 		s := scriptOf(seed, defaultSteps)
-		rec, j := play(t, s)
+		rec, j := execute(t, s)
 		here := transcript(t, rec, j)
 
 		alone := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestSim$", "-test.v",

@@ -120,8 +120,8 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	}
 	s.c.journal.anotherCluster()
 	s.revive(b)
-	s.c.must("a cluster of one", func() bool { l := b.life.Load(); return l != nil && l.serves() && s.c.leader() != nil })
-	have := b.life.Load().keys(t)
+	s.c.must("a cluster of one", func() bool { l := b.process.Load(); return l != nil && l.serves() && s.c.leader() != nil })
+	have := b.process.Load().keys(t)
 	for key, revision := range acked {
 		if have[key] {
 			continue
@@ -184,8 +184,8 @@ func (s *scenario) joinsRecovered(b *node) {
 	joining.joined()
 	s.revive(joining)
 	s.c.must("the new member to have the data", func() bool {
-		l := joining.life.Load()
-		return l.serves() && maps.Equal(l.keys(s.t), b.life.Load().keys(s.t))
+		l := joining.process.Load()
+		return l.serves() && maps.Equal(l.keys(s.t), b.process.Load().keys(s.t))
 	})
 }
 
@@ -194,7 +194,7 @@ func (s *scenario) endsOld(b *node) {
 	s.revive(b)
 	s.c.must("the old member to end", func() bool {
 		select {
-		case err := <-b.life.Load().Ended():
+		case err := <-b.process.Load().Ended():
 			return strings.Contains(err.Error(), "this member belongs to the cluster before the recovery of")
 		default:
 			return false
@@ -232,7 +232,7 @@ func (b *node) etcdutl(disk vfs.FS, args ...string) (rc int, stdout, stderr stri
 }
 
 // keys returns all keys of a member.
-func (l *life) keys(t *testing.T) map[string]bool {
+func (l *process) keys(t *testing.T) map[string]bool {
 	t.Helper()
 	var r pb.RangeResponse
 	all := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, KeysOnly: true, Serializable: true}

@@ -35,7 +35,7 @@ func (s *scenario) down() base.MemberID {
 
 func (s *scenario) kill() base.MemberID {
 	passTime(context.Background(), 2*time.Second) // give the member time to persist its progress
-	id := s.b.life.Load().ID()
+	id := s.b.process.Load().ID()
 	s.b.powerCut(memfs.CrashKill)
 	s.disk, s.b.damaged = s.b.disk, true
 	return id
@@ -82,7 +82,7 @@ func (s *scenario) named(dir, part string) (all []string) {
 func (s *scenario) allVote() {
 	s.t.Helper()
 	s.c.must("every member to vote", func() bool {
-		members, n := s.b.life.Load().Server.Machine().Members, len(s.c.present())
+		members, n := s.b.process.Load().Server.Machine().Members, len(s.c.present())
 		return len(members.Voters()) == n && len(members.All()) == n &&
 			!slices.Contains(s.named(memberDir, "repair"), memberDir+"/repair")
 	})
@@ -94,7 +94,7 @@ func (s *scenario) isRenewed(kind string, old base.MemberID) {
 	s.t.Helper()
 	s.allVote()
 	s.equal()
-	if id := s.b.life.Load().ID(); (id != old) != (kind == scrub.Identity) {
+	if id := s.b.process.Load().ID(); (id != old) != (kind == scrub.Identity) {
 		s.t.Errorf("%s: member ID went from %s to %s, want a new ID only after damage to the identity", kind, old, id)
 	}
 	if got := scrub.ReadRepairs(s.b.disk, memberDir+"/scrub"); len(got) != 1 || got[0].Kind != kind {
@@ -165,7 +165,7 @@ func TestRenewal(t *testing.T) {
 					s.readsAll(s.b)
 					s.allVote()
 					s.equal()
-					if id := s.b.life.Load().ID(); id != old && v.suffix != ".wal" {
+					if id := s.b.process.Load().ID(); id != old && v.suffix != ".wal" {
 						t.Error("it has lost its ID")
 					}
 				})
@@ -194,7 +194,7 @@ func TestRenewalPowerCuts(t *testing.T) {
 					defer s.end()
 					s.write(5)
 					s.c.must("a follower", func() bool { s.b = s.follower(); return s.b != nil })
-					old := s.b.life.Load().ID()
+					old := s.b.process.Load().ID()
 					s.readsAll(s.b)
 					s.stop(s.b)
 					s.disk, s.b.damaged = s.b.disk, true
@@ -254,7 +254,7 @@ func TestRenewalLayouts(t *testing.T) {
 			s.revive(s.b)
 			s.allVote()
 			s.allEqual(25 * time.Second)
-			if got := s.b.life.Load().Scrub.Counts().Repaired; got[kind] != 1 {
+			if got := s.b.process.Load().Scrub.Counts().Repaired; got[kind] != 1 {
 				t.Errorf("repair counts = %v, want 1 for %s", got, kind)
 			}
 		})
@@ -286,7 +286,7 @@ func (s *scenario) staysDown(reason string) {
 // Package repair has tests for all of the conditions that the leader checks.
 func TestRenewalRejected(t *testing.T) {
 	skipIfShort(t)
-	for name, play := range map[string]func(s *scenario, kind string, old base.MemberID){
+	for name, execute := range map[string]func(s *scenario, kind string, old base.MemberID){
 		"switched off": func(s *scenario, _ string, _ base.MemberID) {
 			s.b.noRepair = true
 			s.staysDown("is damaged")
@@ -341,7 +341,7 @@ func TestRenewalRejected(t *testing.T) {
 					s.write(70)
 					old := s.down()
 					s.spoil(kind)
-					play(s, kind, old)
+					execute(s, kind, old)
 				})
 			})
 		}
@@ -361,7 +361,7 @@ func TestRepairLimit(t *testing.T) {
 		}
 		s.revive(s.b)
 		s.scrub(s.b)
-		if got := s.b.life.Load().Scrub.Counts(); got.Repaired[scrub.Values] != 3 || got.Failed[scrub.Values] == 0 {
+		if got := s.b.process.Load().Scrub.Counts(); got.Repaired[scrub.Values] != 3 || got.Failed[scrub.Values] == 0 {
 			t.Errorf("scrub counts = %+v, want 3 repaired value files and at least one failure", got)
 		}
 		s.readsAll(s.b)

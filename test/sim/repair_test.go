@@ -161,7 +161,7 @@ func writtenBytes(t *testing.T, disk vfs.FS, name string) int64 {
 // readsAll reads all keys from one member and checks their values.
 func (s *scenario) readsAll(b *node) {
 	s.t.Helper()
-	l := b.life.Load()
+	l := b.process.Load()
 	s.c.must("every write at "+b.name, func() bool { return l.writes() >= int64(s.acked) })
 	var r pb.RangeResponse
 	must(
@@ -205,7 +205,7 @@ func (s *scenario) repairs(b *node, name string) {
 
 func (s *scenario) scrub(b *node) []*keelsonv1.Damage {
 	s.t.Helper()
-	ctx, scrub := operator.context(context.Background()), b.life.Load().Scrub
+	ctx, scrub := operator.context(context.Background()), b.process.Load().Scrub
 	status := func() *keelsonv1.ScrubStatusResponse {
 		r, err := scrub.ScrubStatus(ctx, nil)
 		must(s.t, err)
@@ -228,7 +228,7 @@ func (s *scenario) equal() {
 	must(s.t, s.settles(whole))
 	hashes := map[uint32]bool{}
 	for _, b := range s.c.present() {
-		r, err := b.life.Load().Server.HashKV(operator.context(context.Background()), &pb.HashKVRequest{})
+		r, err := b.process.Load().Server.HashKV(operator.context(context.Background()), &pb.HashKVRequest{})
 		must(s.t, err)
 		hashes[r.Hash] = true
 	}

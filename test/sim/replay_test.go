@@ -47,7 +47,7 @@ func checkReplay(t *testing.T, s script, first []string) {
 	if s.backups != nil {
 		return // the bucket still holds the backups of the first run
 	}
-	rec, j := play(t, s)
+	rec, j := execute(t, s)
 	second := transcript(t, rec, j)
 	if slices.Equal(first, second) {
 		t.Logf("seed %d: a second run was identical", s.seed)

@@ -133,7 +133,7 @@ func judge(t *testing.T, s script) (*consistency.Record, *journal) {
 		// Print the command first, in case the history panics or hangs.
 		t.Logf("running %s", describeRun(t, s))
 	}
-	rec, j := play(t, s)
+	rec, j := execute(t, s)
 	var first []string
 	if canReplay() {
 		// Take the transcript before calling Check, which fills in the outcomes that it can deduce.
@@ -171,13 +171,13 @@ func keep(t *testing.T, name string, b []byte) {
 	}
 }
 
-// play runs a history in its own bubble.
-func play(t *testing.T, s script) (rec *consistency.Record, j *journal) {
+// execute runs a history in its own bubble.
+func execute(t *testing.T, s script) (rec *consistency.Record, j *journal) {
 	t.Helper()
 	if canReplay() {
 		stop := seedScheduler(t, s.seed)
 		defer stop()
 	}
-	synctest.Test(t, func(*testing.T) { rec, j = s.play() })
+	synctest.Test(t, func(*testing.T) { rec, j = s.execute() })
 	return rec, j
 }

@@ -23,7 +23,7 @@ func TestPowerCutsWhileJoining(t *testing.T) {
 		s.revive(b)
 		s.put("after")
 		s.c.equal(0)
-		if l := b.life.Load(); uint64(l.ID()) != b.id {
+		if l := b.process.Load(); uint64(l.ID()) != b.id {
 			t.Errorf("power cut at step %d: member ID = %s, want %x", step, l.ID(), b.id)
 		}
 		s.c.remove(b)
@@ -100,7 +100,7 @@ func (s *scenario) cutWhileStarting(b *node, step int) (reached bool) {
 	b.damaged = true // the member may stop on its own
 	if err := b.start(context.Background()); err == nil {
 		s.c.must("the member to reach the step or catch up", func() bool {
-			l, leader := b.life.Load(), s.c.leader()
+			l, leader := b.process.Load(), s.c.leader()
 			return disk.Ops() >= end || l != nil && l.serves() && leader != nil && l.Server.Applied() >= leader.Server.Applied()
 		})
 	}

@@ -65,7 +65,7 @@ func (c *cluster) lockUp() {
 func (c *cluster) askForUsers(rng *rand.Rand, r authRequest) error {
 	ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 	defer cancel()
-	_, err := c.some(rng, 1)[0].ask(ctx, func(l *life) error {
+	_, err := c.some(rng, 1)[0].ask(ctx, func(l *process) error {
 		_, _, err := l.Server.Users.AuthRequest(ctx, r.kind, proto.Clone(r.m))
 		return err
 	})
@@ -73,7 +73,7 @@ func (c *cluster) askForUsers(rng *rand.Rand, r authRequest) error {
 }
 
 // logIn gets a new token for a client.
-func (k *client) logIn(ctx context.Context, l *life) error {
+func (k *client) logIn(ctx context.Context, l *process) error {
 	res, err := l.Server.Users.Authenticate(ctx, &pb.AuthenticateRequest{Name: clientName, Password: clientPassword})
 	if err == nil {
 		k.as.token = res.Token

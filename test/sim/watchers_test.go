@@ -57,7 +57,7 @@ func (ws *watchers) follow(b *node) {
 	ws.mu.Unlock()
 	ws.running.Go(func() {
 		for ws.ctx.Err() == nil {
-			if l := b.life.Load(); l != nil && l.serves() {
+			if l := b.process.Load(); l != nil && l.serves() {
 				w.follow(ws.ctx, l)
 			}
 			passTime(ws.ctx, glance)
@@ -85,7 +85,7 @@ func (ws *watchers) reachedAt(b *node) int64 {
 }
 
 // follow opens one watch and receives its events until the watch ends or the member process exits.
-func (w *watcher) follow(ctx context.Context, l *life) {
+func (w *watcher) follow(ctx context.Context, l *process) {
 	all := base.KeyRange{Key: []byte{0}, End: []byte{0}}
 	if reason, ok := l.Server.WatchRejectionNow(operator, all); !ok || reason != "" {
 		w.node.c.problem("%s refuses a watch of root: %s", w.node.name, reason)
@@ -103,7 +103,7 @@ func (w *watcher) follow(ctx context.Context, l *life) {
 	w.sessions = append(w.sessions, session)
 }
 
-func (w *watcher) take(ctx context.Context, l *life, s *pumped, session *consistency.WatchSession) error {
+func (w *watcher) take(ctx context.Context, l *process, s *pumped, session *consistency.WatchSession) error {
 	for {
 		turn, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 		r, err := s.Next(turn)
@@ -170,7 +170,7 @@ func (w *watcher) response(r watch.Response) (a consistency.WatchResponse, err e
 // end waits until all watchers have received the given revision, and returns all watch sessions.
 func (ws *watchers) end(revision int64) (all []consistency.WatchSession) {
 	for _, w := range ws.all {
-		if w.node.life.Load() != nil {
+		if w.node.process.Load() != nil {
 			ws.c.must(
 				fmt.Sprintf("the watcher of %s to reach revision %d", w.node.name, revision),
 				func() bool { return w.reached.Load() >= revision },
