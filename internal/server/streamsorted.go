@@ -29,7 +29,7 @@ func (s *Server) streamSorted(
 		return err
 	}
 	if l.More {
-		s.pieceServed(start, nil) // as when a limit cuts a stream short
+		s.pieceServed(start, nil) // etcd counts another range for the keys after the limit
 	}
 	h := s.header(l.Revision)
 	src, err := s.sourceOf(wire.NewRangeStreamReader(&h, l, l.More, l.Count), l.Count, v)

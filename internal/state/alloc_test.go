@@ -10,8 +10,8 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// TestApplyAllocations limits the allocations of an entry that is applied in a batch to amortized
-// buffer growth, the decoded operations of a transaction, and its response.
+// TestApplyAllocations checks how often applying an entry in a batch allocates. The only allocations allowed
+// are for amortized buffer growth and for a transaction's decoded operations and response.
 func TestApplyAllocations(t *testing.T) {
 	f := newFeed(t)
 	put := &etcdserverpb.PutRequest{Key: []byte("/registry/leases/kube-system/kube-scheduler"), Value: make([]byte, 200)}

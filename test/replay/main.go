@@ -53,7 +53,7 @@ var edits = []edit{
 	{"runtime/sema.go", `\nfunc internal_sync_nanotime\(.*`, "$0 if replaying() { return getg().bubble.now };"},
 	{"runtime/mgc.go", `poolcleanup != nil`, "$0 && !replay.on"},
 
-	// More interleavings: a turn may end just before a lock is taken.
+	// More interleavings: a goroutine may yield just before it locks a mutex.
 	{"sync/mutex.go", `isync "internal/sync"`, `$0; "internal/runtime/sys"`},
 	{
 		"sync/mutex.go", `\n(func \(m \*Mutex\) Lock\(.*)`,

@@ -11,7 +11,7 @@ import (
 
 const keyPrefix = "/registry/bench/"
 
-// keyStages returns stages that put values of several sizes. The first stage also includes all other
+// keyStages returns one put stage per value size. The first is followed by a stage with the other
 // single-key workloads.
 func keyStages(o *options) []stage {
 	var all []stage
@@ -42,7 +42,7 @@ func keyStages(o *options) []stage {
 	return all
 }
 
-// singleKeys returns the stage with reads, transactions and the mix.
+// singleKeys returns the stage with the get, compare-and-swap and mixed get/put workloads.
 func singleKeys(o *options, keys, size int) stage {
 	st := stage{name: "keys", fill: func(ctx context.Context, s *system) error {
 		_, err := s.fill(ctx, keyPrefix, keys, size)

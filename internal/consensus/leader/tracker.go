@@ -86,8 +86,8 @@ func (t *Tracker) currentEpoch() context.Context {
 }
 
 // StateChanged records the result of an election and reports whether a leader appeared. As in etcd's
-// metric, the first leader counts, and so does a leader that returns. StateChanged is called with the
-// raft lock held and does not block.
+// leader change metric, this includes the first leader, and the same leader again after a period with none.
+// StateChanged is called with the raft lock held and does not block.
 func (t *Tracker) StateChanged(st replica.State) (appeared bool) {
 	appeared, before := t.note(st)
 	if before != 0 {

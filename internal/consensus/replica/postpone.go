@@ -8,7 +8,8 @@ import (
 
 // Raft accepts a configuration change only after the previous change is applied, and otherwise silently
 // replaces it with an empty entry. A member that forwarded such a change would wait until it timed out. The
-// leader therefore keeps the change, and proposes it again once the entries then in its log are applied.
+// leader therefore keeps the change, waits until the entries already in its log are applied, and proposes
+// the change again.
 
 // maxPostponed limits the number of postponed changes. Further changes are dropped, like a lost message.
 const maxPostponed = 64

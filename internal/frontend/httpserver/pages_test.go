@@ -93,7 +93,7 @@ func TestHealth(t *testing.T) {
 			`{"health":"false","reason":"ALARM CORRUPT"}` + "\n"},
 		{"both excluded", "/health?exclude=NOSPACE&exclude=CORRUPT", member{alarms: []alarm.Alarm{noSpace, corrupt}}, 200,
 			healthy},
-		{"commas are no lists", "/health?exclude=NOSPACE,CORRUPT", member{alarms: []alarm.Alarm{noSpace}}, 503,
+		{"commas are not separators", "/health?exclude=NOSPACE,CORRUPT", member{alarms: []alarm.Alarm{noSpace}}, 503,
 			`{"health":"false","reason":"ALARM NOSPACE"}` + "\n"},
 		{"unknown alarm", "/health", member{alarms: []alarm.Alarm{{Member: 1, Kind: 9}}}, 503,
 			`{"health":"false","reason":"ALARM UNKNOWN"}` + "\n"},
@@ -101,12 +101,12 @@ func TestHealth(t *testing.T) {
 			`{"health":"false","reason":"ALARM NOSPACE"}` + "\n"},
 		{"no leader", "/health", member{noLeader: true}, 503, `{"health":"false","reason":"RAFT NO LEADER"}` + "\n"},
 		{"no leader, local", "/health?serializable=true", member{noLeader: true, linear: errors.New("x")}, 200, healthy},
-		{"other words are linearizable", "/health?serializable=1", member{noLeader: true}, 503,
+		{"serializable=1 is ignored", "/health?serializable=1", member{noLeader: true}, 503,
 			`{"health":"false","reason":"RAFT NO LEADER"}` + "\n"},
 		{"read fails", "/health", member{linear: errs.ErrTimeout}, 503,
 			`{"health":"false","reason":"RANGE ERROR:etcdserver: request timed out"}` + "\n"},
-		{"permission is health", "/health", member{linear: errs.ErrPermissionDenied}, 200, healthy},
-		{"no user is health", "/health", member{linear: errs.ErrUserEmpty}, 200, healthy},
+		{"permission denied is healthy", "/health", member{linear: errs.ErrPermissionDenied}, 200, healthy},
+		{"empty user name is healthy", "/health", member{linear: errs.ErrUserEmpty}, 200, healthy},
 	} {
 		c, results, _ := testConfig(&row.m)
 		w := get(NewClientHandler(c), "GET", row.target)

@@ -43,7 +43,8 @@ type Config struct {
 	Peers   Peers
 	Member  Member
 	Ready   <-chan struct{} // closed when the member has caught up after startup
-	// SetDiverged withdraws this member from its clients, or lets it return. It must not block.
+	// SetDiverged records whether this member's data differs from the majority's. While it does, the member stops
+	// serving clients. SetDiverged must not block.
 	SetDiverged func(bool)
 	// ReadError converts an error from the KV store into the error to return. It stops the member if
 	// the storage is broken.

@@ -66,8 +66,8 @@ func (p digestPeers) Digests(_ context.Context, url string, _ base.ClusterID) (p
 	return m.Reply(), nil
 }
 
-// TestAgree checks that members whose states came without a digest agree on a common digest. They ignore etcd
-// members, but wait for an unresponsive member because it may know a digest.
+// TestAgree checks that members that were restored without a digest agree on a common one. They ignore etcd
+// members, but wait for an unresponsive member because it may already have a digest.
 func TestAgree(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -80,7 +80,7 @@ func TestAgree(t *testing.T) {
 		{name: "none knows", equal: true},
 		{name: "the last one knows", known: 3, equal: true},
 		{name: "with etcd", etcd: true, equal: true},
-		{name: "two beginnings", known: 3, began: 2, etcd: true, equal: true},
+		{name: "two digests started independently", known: 3, began: 2, etcd: true, equal: true},
 		{name: "one is away", away: 3},
 		{name: "one is away, another knows", away: 3, known: 2, equal: true},
 	} {

@@ -13,7 +13,7 @@ import (
 //
 //	page 0, 1   meta: the root page and the number of pages; both are equal
 //	page 2      freelist, empty
-//	page 3 ...  one bucket after the other, "key" with the records among them
+//	page 3 ...  the buckets in name order, including "key", which holds the records
 //	            leaf leaf ... branch leaf ... branch branch
 //	... last    the tree of the root bucket, its root page at the end
 //
@@ -25,8 +25,8 @@ import (
 //
 // pageBytes is bbolt's usual page size; it can read any. An entry that does not fit starts a
 // new leaf if the current one is nine tenths full. Otherwise the leaf gets overflow pages, up
-// to maxLeafPages. So values of 4 KiB fill ten pages to 92 %, while bbolt needs three pages for
-// two of them.
+// to maxLeafPages. With 4 KiB values, a leaf spans ten pages and is 92% full, whereas bbolt
+// needs three pages for every two values.
 const (
 	pageBytes    = 4 << 10
 	maxLeafPages = 16
@@ -84,7 +84,8 @@ func (p *Plan) write(ctx context.Context, w io.Writer) error {
 	}
 	root, pages, err := layOut(ctx, p.c, w)
 	if err == nil && (root != p.root || pages != p.pages) {
-		err = fmt.Errorf("the content has changed: root %d of %d pages, planned were %d of %d", root, pages, p.root, p.pages)
+		err = fmt.Errorf("the content has changed: root page %d and %d pages, but the plan has %d and %d",
+			root, pages, p.root, p.pages)
 	}
 	return err
 }
