@@ -97,12 +97,12 @@ func (e *Etcd) watch() {
 }
 
 // Start starts a single-member cluster on free ports of 127.0.0.1, and returns once it is ready to serve
-// clients. The data is stored in dir, or in memory if dir is empty. Warnings are logged to stderr. The caller
+// clients. The data is stored in dir, or in memory if dir is empty. Errors are logged to stderr. The caller
 // must call Close.
 func Start(ctx context.Context, dir string) (*Etcd, error) {
 	c := NewConfig()
 	c.Dir, c.InMemory = dir, dir == ""
-	c.LogLevel = "warn"
+	c.LogLevel = "error" // The startup warnings are about settings that the caller did not choose.
 	here := []url.URL{{Scheme: "http", Host: "127.0.0.1:0"}}
 	c.ListenClientUrls, c.ListenPeerUrls = here, here
 	e, err := StartEtcd(c)
