@@ -141,7 +141,11 @@ func (r *report) finishPackage(p *packageRun, e event) {
 	}
 	r.passed += p.passed
 	r.failed = append(r.failed, p.failed...)
-	fmt.Fprintf(r.out, "%-5s %-52s %6.1fs\n", status, p.name, e.Elapsed)
+	took := fmt.Sprintf("%.1fs", e.Elapsed)
+	if slices.ContainsFunc(p.output[""], func(line string) bool { return strings.Contains(line, "\t(cached)") }) {
+		took = "cached"
+	}
+	fmt.Fprintf(r.out, "%-5s %-52s %7s\n", status, p.name, took)
 }
 
 // logLine matches the first line of a message from t.Log or t.Skip.
