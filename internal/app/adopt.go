@@ -75,7 +75,7 @@ func (rc *recoverer) warnOfOriginal(dirs datadir.Dirs) {
 	if kept, ok := adopt.Original(rc.fs, dirs); ok {
 		rc.logger.Warn(
 			"etcd's own files are kept: never start etcd on them again, because it would vote a second time; "+
-				"remove them once you no longer need to roll back",
+				"delete them once you have migrated all members",
 			zap.String("snap-dir", kept.Checkpoints),
 			zap.String("wal-dir", kept.WAL),
 		)
