@@ -271,9 +271,7 @@ func clientNamespace(t *testing.T, m *member) {
 	x := must(
 		cli.Txn(
 			ctx,
-		).If(
-			clientv3.Compare(clientv3.Version("a"), "=", 1),
-		).Then(
+		).If(clientv3.Compare(clientv3.Version("a"), "=", 1)).Then(
 			clientv3.OpGet("", clientv3.WithFromKey()),
 		).Commit(),
 	)(
@@ -368,9 +366,7 @@ func clientLeasing(t *testing.T, m *member) {
 	x := must(
 		second.Txn(
 			ctx,
-		).If(
-			clientv3.Compare(clientv3.Value("leased-key"), "=", "3"),
-		).Then(
+		).If(clientv3.Compare(clientv3.Value("leased-key"), "=", "3")).Then(
 			clientv3.OpDelete("leased-key"),
 		).Commit(),
 	)(

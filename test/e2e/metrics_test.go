@@ -193,9 +193,7 @@ func traffic(t *testing.T, members []*member) (lost samples) {
 	ok(err)
 	_, err = first.Txn(
 		ctx,
-	).If(
-		clientv3.Compare(clientv3.Version("k1"), ">", 0),
-	).Then(
+	).If(clientv3.Compare(clientv3.Version("k1"), ">", 0)).Then(
 		clientv3.OpPut("k1", "w"),
 		clientv3.OpGet("k2"),
 	).Commit()

@@ -26,7 +26,8 @@ func TestServerErrors(t *testing.T) {
 	s := newDocSession(t)
 	taken := must(net.Listen("tcp", "127.0.0.1:0"))(t)
 	t.Cleanup(func() { taken.Close() })
-	s.exports = append(s.exports, "PATH="+harness.BinDir()+":"+os.Getenv("PATH"), "TAKEN="+taken.Addr().String(), "NO_PROXY=*")
+	s.exports = append(s.exports,
+		"PATH="+harness.BinDir()+":"+os.Getenv("PATH"), "TAKEN="+taken.Addr().String(), "NO_PROXY=*")
 	text := string(must(os.ReadFile(filepath.Join("testdata", "server-errors.txt")))(t))
 	// Each command gets two free ports.
 	ports := "--listen-peer-urls=http://127.0.0.1:1 --initial-advertise-peer-urls=http://127.0.0.1:1 " +
@@ -44,9 +45,7 @@ func TestServerErrors(t *testing.T) {
 				s.ports["127.0.0.1:1"]+" ",
 				"$TAKEN",
 				taken.Addr().String(),
-			).Replace(
-				line + " ",
-			)
+			).Replace(line + " ")
 			s.home = t.TempDir()
 			t.Run(fmt.Sprintf("line %d", i+1), func(t *testing.T) {
 				if got := s.rejection(t, run); !matches(strings.TrimSpace(want), got) {

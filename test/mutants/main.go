@@ -211,9 +211,7 @@ func (t *tree) command(ctx context.Context, args ...string) (string, error) {
 func isSlow(out string, limit time.Duration) bool {
 	running := regexp.MustCompile(
 		`panic: test timed out after .*\n\s*running tests:\n\s*\S+ \((\S+)\)`,
-	).FindStringSubmatch(
-		out,
-	)
+	).FindStringSubmatch(out)
 	if running == nil {
 		return false
 	}

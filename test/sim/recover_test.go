@@ -120,7 +120,10 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	}
 	s.c.journal.anotherCluster()
 	s.revive(b)
-	s.c.must("a cluster of one", func() bool { l := b.process.Load(); return l != nil && l.serves() && s.c.leader() != nil })
+	s.c.must("a cluster of one", func() bool {
+		l := b.process.Load()
+		return l != nil && l.serves() && s.c.leader() != nil
+	})
 	have := b.process.Load().keys(t)
 	for key, revision := range acked {
 		if have[key] {

@@ -139,9 +139,7 @@ func TestOfficialClient(t *testing.T) {
 	}
 	if _, err := c.Txn(
 		ctx,
-	).If(
-		clientv3.Compare(clientv3.Version("k"), "=", 0),
-	).Then(
+	).If(clientv3.Compare(clientv3.Version("k"), "=", 0)).Then(
 		clientv3.OpPut("k", "v"),
 		clientv3.OpPut("k", "w"),
 	).Commit(); err != rpctypes.ErrDuplicateKey { //nolint:errorlint // the client promises this value

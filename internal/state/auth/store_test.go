@@ -68,9 +68,7 @@ func TestViewsStay(t *testing.T) {
 	}
 	if err := s.View().For(
 		&Identity{Name: "eve", Revision: s.View().Revision()},
-	).CheckRead(
-		app,
-	); !errors.Is(
+	).CheckRead(app); !errors.Is(
 		err,
 		errs.ErrPermissionDenied,
 	) {

@@ -81,11 +81,8 @@ func TestZoneAndConsole(t *testing.T) {
 	lg.Info("hello", zap.Int("n", 1))
 	lg.Close()
 	got := readLines(t, path)[0]
-	if !regexp.MustCompile(
-		`^2026-03-04T05:06:07.000008\+0800\tinfo\tobs/logger_test.go:\d+\thello\t\{"n": 1\}$`,
-	).MatchString(
-		got,
-	) {
+	want := `^2026-03-04T05:06:07.000008\+0800\tinfo\tobservability/logger_test.go:\d+\thello\t\{"n": 1\}$`
+	if !regexp.MustCompile(want).MatchString(got) {
 		t.Errorf("console line = %q, want tab-separated fields and a time in zone +0800", got)
 	}
 }
