@@ -44,8 +44,9 @@ func (rc *recoverer) connect() (http.RoundTripper, func()) {
 func (rc *recoverer) withDeps(f func(bootstrap.Deps)) {
 	client, stop := rc.connect()
 	defer stop()
+	peers := &peerapi.Client{HTTP: client}
 	f(bootstrap.Deps{
-		Peers:  &peerapi.Client{HTTP: client},
+		Peers: peers, Generation: peers.Generation,
 		Lookup: rc.lookup, LookupSRV: rc.lookupSRV, OpenRegistry: bootstrap.OpenRegistry,
 		Clock: rc.clock, Logger: rc.logger,
 	})
@@ -63,8 +64,11 @@ func (rc *recoverer) createLog(r *recovered) error {
 	if err != nil {
 		return err
 	}
-	r.firstRevision = r.plan.FirstRevision
-	if r.wal, err = wal.Create(rc.walOptions(r), wal.AppendFirstRevision(meta, r.firstRevision)); err != nil {
+	r.firstRevision, r.origin = r.plan.FirstRevision, r.plan.Origin
+	if meta, err = wal.AppendOrigin(wal.AppendFirstRevision(meta, r.firstRevision), r.origin); err != nil {
+		return err
+	}
+	if r.wal, err = wal.Create(rc.walOptions(r), meta); err != nil {
 		return err
 	}
 	rc.logger.Info("starting local member",
@@ -126,6 +130,9 @@ func (rc *recoverer) forceNewCluster(ctx context.Context, r *recovered) error {
 	}
 	rc.withDeps(func(d bootstrap.Deps) { err = bootstrap.CheckLost(ctx, forced, r.clusterID, d) })
 	if err != nil {
+		return err
+	}
+	if err := rc.claimForced(r, forced); err != nil {
 		return err
 	}
 	if err := r.wal.Append(forced.HardState, forced.Appended, true); err != nil {

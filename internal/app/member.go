@@ -136,6 +136,10 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	if err != nil {
 		return nil, err
 	}
+	newGenerationID, err := newGenerationIDs(out.Secret)
+	if err != nil {
+		return nil, err
+	}
 	repairing := sync.OnceFunc(func() {
 		if out.Repairing != nil {
 			out.Repairing(peerHandlerDuringRepair(calls))
@@ -167,6 +171,8 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 		calls:       calls,
 		onWrite:     out.Metrics.WALWritten,
 		onSync:      out.Metrics.WALSynced,
+
+		newGenerationID: newGenerationID,
 	}
 	r, err := rc.run(ctx)
 	if err != nil {
@@ -185,7 +191,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 		records:  records,
 		calls:    calls,
 	}
-	if err := m.build(); err != nil {
+	if err := m.build(newGenerationID); err != nil {
 		return nil, errors.Join(err, r.close())
 	}
 	if !r.isNew && cfg.Gates.Enabled(config.GateInitialCorruptCheck) {
@@ -237,7 +243,7 @@ func checkLearners(r *recovered, limit int) error {
 }
 
 // build creates the member's components without starting them.
-func (m *Member) build() (err error) {
+func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 	quota, limited := m.cfg.Storage.Quota()
 	if !limited {
 		quota = -1
@@ -272,6 +278,8 @@ func (m *Member) build() (err error) {
 		ClusterID:        m.r.clusterID,
 		Name:             m.cfg.Name,
 		ClientURLs:       m.cfg.Advertise.Client.Strings(),
+		Origin:           m.r.origin,
+		NewGenerationID:  newGenerationID,
 		Machine:          m.r.machine,
 		Log:              m.r.log,
 		WAL:              m.r.wal,

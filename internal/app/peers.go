@@ -100,6 +100,7 @@ func newCalls(random io.Reader) (*peerapi.Calls, error) {
 func (m *Member) withExtensions(h http.Handler) http.Handler {
 	local, v := m.Server.Local(), m.verifier
 	h = route(peerapi.ConfirmPath, m.calls, h)
+	h = route(peerapi.GenerationPath, peerapi.GenerationHandler(m.Server.GenerationReport), h)
 	if m.cfg.Scrub.Digests > 0 {
 		h = route(peerapi.DigestsPath, v.Guard(peerapi.DigestsHandler(local)), h)
 	}

@@ -71,6 +71,7 @@ type recovered struct {
 	clusterID base.ClusterID
 	// firstRevision is the revision of the key space before the first raft log entry, or 0 if it is unknown.
 	firstRevision int64
+	origin        base.Origin
 
 	machine     *state.Machine
 	log         *revlog.Log
@@ -126,7 +127,8 @@ type recoverer struct {
 	onWrite    func(int, time.Duration)
 	onSync     func(time.Duration)
 
-	holdSignals func(onSignal func()) (release func())
+	newGenerationID func() base.GenerationID
+	holdSignals     func(onSignal func()) (release func())
 }
 
 func (rc *recoverer) run(ctx context.Context) (*recovered, error) {
@@ -216,9 +218,13 @@ func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 	if err := rc.removeReplaced(r); err != nil {
 		return err
 	}
+	if ck == nil && r.origin.Joined != nil {
+		r.machine.Generation.Join(*r.origin.Joined)
+	}
 	if r.isNew {
 		return nil
 	}
+	r.scanGeneration()
 	rc.logger.Info("restarting local member",
 		zap.Stringer("cluster-id", r.clusterID), zap.Stringer("local-member-id", r.memberID),
 		zap.Uint64("commit-index", r.replay.HardState.GetCommit()),
@@ -487,6 +493,9 @@ func (rc *recoverer) openLog(r *recovered, ck *checkpoint.Checkpoint) (err error
 		return fmt.Errorf("raft log in %s: metadata: %w", r.walDir, err)
 	}
 	r.memberID, r.clusterID = base.MemberID(meta.GetNodeID()), base.ClusterID(meta.GetClusterID())
+	if r.origin, err = wal.ParseOrigin(r.replay.Metadata); err != nil {
+		return err
+	}
 	r.firstRevision, err = wal.ParseFirstRevision(r.replay.Metadata)
 	return err
 }

@@ -2,6 +2,7 @@ package base
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 )
@@ -58,4 +59,38 @@ type Generation struct {
 	// of that data in the parent. Each is 0 if it is unknown.
 	Parent         GenerationID `json:"parent,omitzero"`
 	BranchRevision int64        `json:"branch_revision,omitzero"`
+}
+
+// Lineage is a generation together with the generations from which it forked.
+type Lineage struct {
+	Generation
+	// Forked lists the IDs that the running cluster had before its most recent forks, newest first. A member
+	// that has not applied those forks yet still has one of these IDs, and must be able to catch up.
+	Forked []GenerationID `json:"forked,omitempty"`
+}
+
+// MaxForked limits Lineage.Forked. A member that has missed more forks must be added to the cluster again.
+const MaxForked = 16
+
+// Conflicts reports whether members with the two lineages must be kept apart. An unknown generation
+// conflicts with nothing.
+func (l Lineage) Conflicts(other Lineage) bool {
+	if l.ID == 0 || other.ID == 0 || l.ID == other.ID {
+		return false
+	}
+	return !slices.Contains(l.Forked, other.ID) && !slices.Contains(other.Forked, l.ID)
+}
+
+// Origin describes how a member's raft log began. It is the zero value if the log was created by etcd.
+type Origin struct {
+	// Reason, Parent and BranchRevision describe the generation that the member proposes. Reason is empty if
+	// the member did not take part in starting one.
+	Reason         GenerationReason `json:"reason,omitempty"`
+	Parent         GenerationID     `json:"parent,omitzero"`
+	BranchRevision int64            `json:"branch_revision,omitzero"`
+	// Digest identifies the restored state and its starting revision. It is empty unless the member was restored.
+	Digest string `json:"digest,omitempty"`
+	// Joined is set if the member joined a running cluster. It holds what the other members reported at that
+	// time, so its ID is 0 if none of them knew the generation.
+	Joined *Lineage `json:"joined,omitempty"`
 }

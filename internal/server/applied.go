@@ -131,6 +131,9 @@ func (s *Server) follow(e *pb.Entry, res *state.Result) error {
 	if res.Kind == wire.KindAlarm && res.Err == nil {
 		s.showAlarms()
 	}
+	if res.Kind == wire.KindClusterMemberAttrSet {
+		s.logGeneration()
+	}
 	if res.Auth != nil {
 		s.Users.Applied(base.Index(e.GetIndex()), base.Term(e.GetTerm()), res.Auth)
 	}

@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
+	"keelson/internal/base"
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs"
 	"keelson/internal/base/wire"
@@ -53,6 +54,7 @@ func benchServer(b *testing.B) *Server {
 		ProgressInterval: time.Minute,
 	})
 	s := New(Config{
+		Origin: base.Origin{Reason: base.ReasonBootstrap}, NewGenerationID: func() base.GenerationID { return 1 },
 		MemberID:   ownID,
 		ClusterID:  5,
 		Name:       "m",

@@ -93,8 +93,13 @@ func (s *Server) Describe(pos mvcc.Position, conf *pb.ConfState) (ck checkpoint.
 		Applied: s.Applied(), AppliedTerm: s.appliedTerm,
 		Revision: pos.Revision, CompactRev: pos.CompactRev, ScheduledCompact: pos.Scheduled,
 	}
+	generation, err := s.cfg.Machine.Generation.Section()
+	if err != nil {
+		return ck, err
+	}
 	if ck.ConfState, err = proto.Marshal(conf); err == nil {
 		ck.Sections, err = s.cfg.Machine.Sections(pos.HashCache)
+		ck.Sections = append(ck.Sections, generation)
 		ck.Sections = append(ck.Sections, checkpoint.Section{Name: SectionTimes, Data: s.times.AppendTo(nil)})
 		if digest := s.digests.AppendTo(nil, s.kv.Digest()); digest != nil {
 			ck.Sections = append(ck.Sections, checkpoint.Section{Name: SectionDigest, Data: digest})

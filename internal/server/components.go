@@ -159,6 +159,7 @@ func (s *Server) Start() {
 			close(s.ready)
 		}
 	})
+	s.life.Go("generation", s.findGeneration)
 	s.life.Go("alarmer", s.Space.RunAlarm)
 	s.life.Go("cluster version", s.Versions.Run)
 	s.life.Go("storage version", s.Versions.RunStorage)

@@ -42,6 +42,10 @@ type Config struct {
 	ClusterID  base.ClusterID
 	Name       string
 	ClientURLs []string
+	// Origin describes how the raft log began. NewGenerationID returns a random ID other than 0; it is called
+	// from many goroutines.
+	Origin          base.Origin
+	NewGenerationID func() base.GenerationID
 
 	Machine *state.Machine
 	Log     *revlog.Log

@@ -67,6 +67,9 @@ func (s *Server) Install(snapshot *pb.Snapshot) error {
 func (s *Server) switchState(r *catchup.Received) error {
 	var old *revlog.Log
 	m, ck, before := s.cfg.Machine, r.Incoming.Checkpoint, s.cfg.Machine.Members.Version()
+	if err := s.keepGeneration(ck); err != nil {
+		return errors.Join(err, r.Incoming.Close())
+	}
 	err := s.checkpoints.Replace(
 		ck,
 		checkpointer.Kept{Applied: ck.Applied, Manifest: r.Incoming.Manifest},

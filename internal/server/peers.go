@@ -33,6 +33,7 @@ type Peers interface {
 	leasesvc.Peers
 	membersvc.Peers
 	versionsvc.Peers
+	Generation(ctx context.Context, url string) (peerapi.GenerationReply, error)
 }
 
 // isKeelson reports whether a member is known to run Keelson. Only Keelson announces its own snapshot
@@ -72,6 +73,10 @@ func (noPeers) LeaseTimeToLive(context.Context, string, base.LeaseID, bool) (pee
 }
 func (noPeers) HashKV(context.Context, string, base.ClusterID, int64) (peerapi.HashKVReply, error) {
 	return peerapi.HashKVReply{}, errNoTransport
+}
+
+func (noPeers) Generation(context.Context, string) (peerapi.GenerationReply, error) {
+	return peerapi.GenerationReply{}, errNoTransport
 }
 
 func (noPeers) Digests(context.Context, string, base.ClusterID) (peerapi.DigestReply, error) {

@@ -56,15 +56,16 @@ type Server struct {
 	retiredLog atomic.Pointer[revlog.Log] // the log that the last snapshot replaced; may be nil
 
 	// Owned by the goroutine that runs Apply: see "A write" in doc.go.
-	appliedTerm base.Term
-	responses   []pendingResponse  // for the batch being applied
-	encoded     []byte             // the batch's small responses
-	deferred    []deferredResponse // the batch's large responses, which are read later
-	flushers    flushers           // to flush after the batch
-	slowEntries int                // number of slow entries in the batch
-	alarms      shownAlarms
-	digests     hashcheck.Digests
-	v2Warned    time.Time // when a skipped v2 write was last logged
+	appliedTerm      base.Term
+	responses        []pendingResponse  // for the batch being applied
+	encoded          []byte             // the batch's small responses
+	deferred         []deferredResponse // the batch's large responses, which are read later
+	flushers         flushers           // to flush after the batch
+	slowEntries      int                // number of slow entries in the batch
+	alarms           shownAlarms
+	digests          hashcheck.Digests
+	loggedGeneration base.GenerationID
+	v2Warned         time.Time // when a skipped v2 write was last logged
 
 	tasks chan func() // for the apply goroutine, see OnApply
 
@@ -107,6 +108,7 @@ func New(cfg Config) *Server {
 	s.restoreTimes(cfg.Sections)
 	s.restoreDigests(cfg.Sections, cfg.Applied)
 	s.showAlarms()
+	s.logGeneration()
 	s.Users = authsvc.New(authsvc.Config{
 		Store: cfg.Machine.Auth, Tokens: s.cfg.Tokens, Recovered: cfg.Logged, RecoveredTerm: cfg.LoggedTerm,
 		BcryptCost: cfg.BcryptCost, OpenPeerURLs: cfg.OpenPeerURLs,

@@ -55,6 +55,7 @@ func (a *apply) memberAttributes() error {
 	if err := a.unmarshal(&r); err != nil {
 		return err
 	}
+	a.Generation.apply(a.res.Index, a.body)
 	at := r.GetMemberAttributes()
 	return a.setAttributes(base.MemberID(r.Member_ID), at.GetName(), at.GetClientUrls())
 }

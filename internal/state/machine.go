@@ -24,6 +24,8 @@ type Machine struct {
 	Members *membership.Store
 	Alarms  *alarm.Store
 	Auth    *auth.Store
+	// Generation is not covered by Sections and Restore, because etcd's database has no place for it.
+	Generation GenerationStore
 
 	// Scratch memory that Apply reuses for each entry. It must not be retained after the call.
 	now  apply
@@ -141,6 +143,7 @@ func (m *Machine) applyConf(data []byte, want func(uint64) bool, res *Result) er
 		return invalid(fmt.Errorf("configuration change: %w", err))
 	}
 	res.IsConf, res.ID = true, cc.GetId()
+	m.Generation.apply(res.Index, data)
 	ch, err := m.Members.Validate(cc)
 	if err != nil {
 		if !isRejection(err) {

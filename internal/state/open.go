@@ -37,6 +37,9 @@ func (m *Machine) Open(ck *checkpoint.Checkpoint, opts revlog.Options, kv mvcc.C
 		if pos.HashCache, err = m.Restore(ck.Sections); err != nil {
 			return nil, err
 		}
+		if err := m.Generation.Restore(ck); err != nil {
+			return nil, err
+		}
 		conf := new(raftpb.ConfState)
 		manifest, bad := revlog.ParseManifest(ck.Log)
 		if err := errors.Join(bad, proto.Unmarshal(ck.ConfState, conf)); err != nil {

@@ -46,6 +46,9 @@ func (u *utl) createRaftLog(p datadir.Dirs, plan bootstrap.Plan) error {
 		conf.Voters = append(conf.Voters, uint64(m.ID))
 	}
 	metadata := wal.AppendFirstRevision(wal.AppendMetadata(nil, plan.MemberID, plan.ClusterID), plan.FirstRevision)
+	if metadata, err = wal.AppendOrigin(metadata, plan.Origin); err != nil {
+		return err
+	}
 	w, err := wal.Create(wal.Options{FS: u.FS, Keys: u.keys, Dir: p.WAL, Clock: u.Clock}, metadata)
 	if err != nil {
 		return err

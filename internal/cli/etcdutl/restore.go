@@ -18,6 +18,7 @@ import (
 	"keelson/internal/config"
 	"keelson/internal/consensus/bootstrap"
 	"keelson/internal/consensus/peerapi"
+	"keelson/internal/state"
 	"keelson/internal/state/membership"
 	"keelson/internal/state/transfer"
 	"keelson/internal/storage/datadir"
@@ -30,10 +31,12 @@ type restoration struct {
 	name, cluster, token, advertised string
 	skipHash, markCompacted          bool
 	bump, mapSize                    uint64
+	// origin says why the new generation begins. Callers set its Reason, Parent and BranchRevision.
+	origin base.Origin
 }
 
 func (u *utl) restoreCommand() *cobra.Command {
-	var r restoration
+	r := restoration{origin: base.Origin{Reason: base.ReasonSnapshotRestore}}
 	cmd := &cobra.Command{
 		Use:   "restore <filename> --data-dir {output dir} [options]",
 		Short: "Restores a snapshot to a new data directory",
@@ -230,6 +233,14 @@ func (u *utl) restoreInto(
 	lg := u.logger()
 	// Use a revision of at least 2, because 1 would mean that no state, not even users, precedes the log.
 	plan.FirstRevision = max(in.Checkpoint.Revision, 2)
+	plan.Origin = r.origin
+	plan.Origin.Digest = in.Digest
+	// The section tells the member that no entry before its checkpoint has claimed a generation.
+	generation, err := new(state.GenerationStore).Section()
+	if err != nil {
+		return errors.Join(err, in.Discard())
+	}
+	in.Checkpoint.Sections = append(in.Checkpoint.Sections, generation)
 	if r.bump > 0 {
 		latest := in.Checkpoint.ScheduledCompact
 		lg.Info("bumping latest revision", zap.Int64("latest-revision", latest-int64(r.bump)),

@@ -31,6 +31,8 @@ type Plan struct {
 	// FirstRevision is the revision at which the cluster's log begins: 1 in a new cluster, higher in a
 	// restored one (even if it has no keys), and 0 if unknown.
 	FirstRevision int64
+	// Origin describes how the log begins. It is stored in the log's metadata.
+	Origin base.Origin
 	// Joining means that the log starts empty and comes from the other members.
 	Joining bool
 	// Discovered means that the members were found through a discovery service.
@@ -47,8 +49,10 @@ type Peers interface {
 
 // Deps are the external dependencies.
 type Deps struct {
-	Peers  Peers
-	Lookup config.Lookup // resolves a host name to addresses
+	Peers Peers
+	// Generation behaves like peerapi.Client.Generation. If it is nil, a joining member learns the generation later.
+	Generation func(ctx context.Context, url string) (peerapi.GenerationReply, error)
+	Lookup     config.Lookup // resolves a host name to addresses
 	// LookupSRV behaves like net.Resolver.LookupSRV.
 	LookupSRV func(ctx context.Context, service, proto, name string) (cname string, records []*net.SRV, err error)
 	// OpenRegistry connects to the discovery service. In production it is this package's OpenRegistry.
@@ -147,6 +151,7 @@ func (s *starter) bootstrap(ctx context.Context, initial config.InitialCluster) 
 		ClusterID:     clusterID(members),
 		Members:       members,
 		FirstRevision: 1,
+		Origin:        base.Origin{Reason: base.ReasonBootstrap},
 		Discovered:    s.discovers(),
 	}, nil
 }

@@ -54,7 +54,42 @@ func (s *starter) join(ctx context.Context, initial config.InitialCluster) (Plan
 	if learners(existing) > s.cfg.Cluster.MaxLearners {
 		return Plan{}, errors.New("membership: too many learner members in cluster")
 	}
-	return Plan{MemberID: own, ClusterID: cluster, Members: existing, FirstRevision: s.firstRevision, Joining: true}, nil
+	lineage := s.askGeneration(ctx, existing, own, cluster)
+	return Plan{
+		MemberID: own, ClusterID: cluster, Members: existing, FirstRevision: s.firstRevision,
+		Origin: base.Origin{Joined: &lineage}, Joining: true,
+	}, nil
+}
+
+// askGeneration returns the generation of the cluster. The ID is 0 if no member reports one, or if the members
+// disagree, because a joining member cannot tell which of them is a leftover of another generation.
+func (s *starter) askGeneration(
+	ctx context.Context,
+	ms []membership.Member,
+	own base.MemberID,
+	cluster base.ClusterID,
+) (found base.Lineage) {
+	for _, m := range ms {
+		if m.ID == own || s.Generation == nil {
+			continue
+		}
+		for _, u := range m.PeerURLs {
+			asking, cancel := withTimeout(ctx, s.Clock, askNewTimeout)
+			reply, err := s.Generation(asking, u)
+			cancel()
+			if err != nil || reply.Cluster != cluster {
+				continue
+			}
+			if reply.Lineage.Conflicts(found) {
+				return base.Lineage{}
+			}
+			if found.ID == 0 || slices.Contains(reply.Lineage.Forked, found.ID) {
+				found = reply.Lineage
+			}
+			break
+		}
+	}
+	return found
 }
 
 func learners(ms []membership.Member) (n int) {

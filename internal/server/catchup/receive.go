@@ -3,6 +3,7 @@ package catchup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"sync"
@@ -95,6 +96,12 @@ func (m *Manager) prepare(r *Received) (err error) {
 	}
 	if _, err := s.Restore(r.Incoming.Checkpoint.Sections); err != nil {
 		return err
+	}
+	if err := s.Generation.Restore(r.Incoming.Checkpoint); err != nil {
+		return err
+	}
+	if theirs, ours := s.Generation.Lineage(), m.Machine.Generation.Lineage(); theirs.Conflicts(ours) {
+		return fmt.Errorf("the snapshot belongs to generation %s, but this member to generation %s", theirs.ID, ours.ID)
 	}
 	if err := m.Member.CheckVersion(s.Members.Version()); err != nil {
 		return err

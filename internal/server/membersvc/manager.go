@@ -5,14 +5,13 @@ import (
 	"errors"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/membershippb"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
 	"keelson/internal/base/clock"
 	"keelson/internal/base/lifecycle"
-	"keelson/internal/base/wire"
 	"keelson/internal/consensus/leader"
 	"keelson/internal/consensus/replica"
 	"keelson/internal/server/caller"
@@ -30,7 +29,7 @@ type Config struct {
 	Strict bool
 	// Alone means that the member has no peer transport, so no other member can join.
 	Alone bool
-	// RequestTimeout is the timeout of Member.Propose.
+	// RequestTimeout is the timeout of Member.ProposeAttributes.
 	RequestTimeout time.Duration
 
 	Members *membership.Store
@@ -65,8 +64,8 @@ type Peers interface {
 type Member interface {
 	// Linearize waits until everything that is committed now is applied here.
 	Linearize(ctx context.Context) error
-	// Propose puts a request into the log and waits until it is applied.
-	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
+	// ProposeAttributes puts a request into the log and waits until it is applied.
+	ProposeAttributes(ctx context.Context, req *membershippb.ClusterMemberAttrSetRequest) error
 	// ProposeChange does the same for a membership change, without a timeout, and returns the resulting members.
 	// It assigns cc an ID. It returns replica.ErrConfPending while another change is in progress.
 	ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]membership.Member, error)

@@ -9,13 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/membershippb"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
 	"keelson/internal/base/lifecycle"
-	"keelson/internal/base/wire"
 	"keelson/internal/state"
 	"keelson/internal/state/membership"
 	"keelson/internal/testing/fakeclock"
@@ -131,9 +130,9 @@ func TestRemoved(t *testing.T) {
 // silent is a Member whose proposals get no response.
 type silent struct{ Member }
 
-func (silent) Propose(ctx context.Context, _ wire.Kind, _ proto.Message) (*state.Result, error) {
+func (silent) ProposeAttributes(ctx context.Context, _ *membershippb.ClusterMemberAttrSetRequest) error {
 	<-ctx.Done()
-	return nil, ctx.Err()
+	return ctx.Err()
 }
 
 // TestPublishedInState checks that Publish succeeds if its entry arrives as part of a snapshot and so is never

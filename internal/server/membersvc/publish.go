@@ -9,20 +9,24 @@ import (
 	"go.etcd.io/etcd/api/v3/membershippb"
 	"go.uber.org/zap"
 
-	"keelson/internal/base/wire"
 	"keelson/internal/state/membership"
 )
 
 // publishPause is how long to wait before retrying a failed publication.
 const publishPause = 100 * time.Millisecond
 
-// Publish writes this member's name and client URLs to the raft log. It returns true
-// once they are applied, and false if Config.Life stops first.
-func (m *Manager) Publish() bool {
-	req := &membershippb.ClusterMemberAttrSetRequest{
+// Attributes returns the request that publishes this member's name and client URLs.
+func (m *Manager) Attributes() *membershippb.ClusterMemberAttrSetRequest {
+	return &membershippb.ClusterMemberAttrSetRequest{
 		Member_ID:        uint64(m.ID),
 		MemberAttributes: &membershippb.Attributes{Name: membership.ValidName(m.Name), ClientUrls: m.ClientURLs},
 	}
+}
+
+// Publish writes this member's name and client URLs to the raft log. It returns true
+// once they are applied, and false if Config.Life stops first.
+func (m *Manager) Publish() bool {
+	req := m.Attributes()
 	fields := []zap.Field{
 		zap.Stringer("local-member-id", m.ID),
 		// The attributes are formatted as in etcd.
@@ -65,7 +69,7 @@ func (m *Manager) publish(req *membershippb.ClusterMemberAttrSetRequest) error {
 		case <-ctx.Done():
 		}
 	}()
-	_, err := m.Member.Propose(ctx, wire.KindClusterMemberAttrSet, req)
+	err := m.Member.ProposeAttributes(ctx, req)
 	if own, ok := m.Members.Get(m.ID); err != nil && ctx.Err() != nil && !m.Life.Stopping() && ok &&
 		own.Name == membership.ValidName(m.Name) && slices.Equal(own.ClientURLs, m.ClientURLs) {
 		return nil

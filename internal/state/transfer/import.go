@@ -55,6 +55,10 @@ func importContent(ctx context.Context, o Options, c *etcddb.Content, e Edit, pr
 	if err != nil {
 		return nil, err
 	}
+	var digest *originDigest
+	if e.Members != nil {
+		digest = digestRecords(c)
+	}
 	b := &builder{o: o, ctx: ctx}
 	if err := b.beginDefault(); err != nil {
 		return nil, errors.Join(err, b.abandon())
@@ -66,7 +70,11 @@ func importContent(ctx context.Context, o Options, c *etcddb.Content, e Edit, pr
 	if err != nil {
 		return nil, errors.Join(err, b.abandon())
 	}
-	return &Incoming{Checkpoint: ck, Dir: b.dir, Manifest: b.manifest, Log: b.log, fs: o.FS, files: o.files()}, nil
+	in := &Incoming{Checkpoint: ck, Dir: b.dir, Manifest: b.manifest, Log: b.log, fs: o.FS, files: o.files()}
+	if digest != nil {
+		in.Digest = digest.finish(ck)
+	}
+	return in, nil
 }
 
 // apply returns the content with the edit applied.

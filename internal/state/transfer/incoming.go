@@ -23,6 +23,8 @@ type Incoming struct {
 	Dir      string
 	Manifest revlog.Manifest
 	Log      *revlog.Log
+	// Digest identifies the imported data and its revision. Only an Import that replaces the members sets it.
+	Digest string
 
 	fs        vfs.FS
 	files     vfs.FS // the same file system, with encryption
