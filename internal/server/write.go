@@ -129,15 +129,18 @@ func (s *Server) enqueue(
 ) (*waiter, error) {
 	h := wire.RequestHeader{ID: id, Username: who.Name(), AuthRevision: who.Revision()}
 	size := wire.SizeRaftRequest(h, kind, len(body))
-	if size > s.cfg.MaxRequestBytes {
-		return nil, errs.ErrRequestTooLarge
-	}
-	if err := s.limitWrite(from, kind, body); err != nil {
-		return nil, err
-	}
-	body, err := wire.Portable(kind, body)
-	if err != nil {
-		return nil, err
+	var err error
+	// A member's attributes never come from a client, and may carry a state.Claim that Portable would drop.
+	if kind != wire.KindClusterMemberAttrSet {
+		if size > s.cfg.MaxRequestBytes {
+			return nil, errs.ErrRequestTooLarge
+		}
+		if err := s.limitWrite(from, kind, body); err != nil {
+			return nil, err
+		}
+		if body, err = wire.Portable(kind, body); err != nil {
+			return nil, err
+		}
 	}
 	s.largest.add(size)
 	w := s.waiters.new()
