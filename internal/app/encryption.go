@@ -3,13 +3,17 @@ package app
 import (
 	"context"
 	"path"
+	"slices"
 	"strings"
 
 	"keelson/internal/base/vfs"
+	"keelson/internal/ops/adopt"
 	"keelson/internal/ops/reencrypt"
 	"keelson/internal/storage/datadir"
 	"keelson/internal/storage/encryption"
 	"keelson/internal/storage/encryption/keyring"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
 	"keelson/internal/telemetry/observability"
 )
 
@@ -20,12 +24,23 @@ func (rc *recoverer) openKeyring(ctx context.Context, r *recovered) error {
 		return rc.cfg.NameVariables(err, "encryption-key")
 	}
 	r.ring, err = keyring.Open(ctx, keyring.Options{
-		FS: rc.fs, Member: r.memberDir, Sources: sources, Clock: rc.clock,
+		FS: rc.fs, Member: r.memberDir, Sources: sources, Clock: rc.clock, Empty: rc.isEmpty(r),
 		Getenv: rc.getenv, RunProgram: rc.runProgram,
 		Refresh: rc.cfg.Encryption.Refresh, Rotation: rc.cfg.Encryption.Rotation,
 		DataDirs: []string{rc.cfg.DataDir, r.walDir}, Logger: rc.logger, AskForTime: rc.askForTime,
 	})
 	return err
+}
+
+// isEmpty reports whether the member has no data yet.
+func (rc *recoverer) isEmpty(r *recovered) bool {
+	dirs := datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir)
+	names, err := rc.fs.List(r.memberDir)
+	if err != nil || slices.ContainsFunc(names, revlog.IsDirName) {
+		return false
+	}
+	return !wal.Exist(rc.fs, dirs.WAL) && !dirs.HasCheckpoint(rc.fs) && !dirs.HasDB(rc.fs) &&
+		!adopt.Interrupted(rc.fs, dirs)
 }
 
 // files returns the file system for files that are written once.

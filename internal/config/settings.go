@@ -491,7 +491,8 @@ func keelsonSettings(c *Config) []setting {
 			group:  groupKeelson,
 			option: text(&e.Key),
 			help: "Source of the key that encrypts the data directory: file:PATH, env:NAME, command:PATH, " +
-				"kms:unix:///SOCKET, or 'plain' to write plaintext. In a comma-separated list, the first source " +
+				"kms:unix:///SOCKET, or 'plain' to write plaintext. Put 'strict' first to reject a directory " +
+				"that is not fully encrypted. In a comma-separated list, the first source " +
 				"encrypts new data and the others only decrypt existing data.",
 		},
 		{name: "encryption-key-refresh", group: groupKeelson, option: duration(&e.Refresh),

@@ -83,7 +83,7 @@ func (a encryptionResult) table() (header []string, rows [][]string) {
 		case s.OutdatedBytes > 0:
 			row[3] = timeLeft(s.OutdatedBytes)
 		case s.State == keelsonv1.EncryptionStatusResponse_ENCRYPTED && s.PlaintextFiles > 0:
-			row[3] = "delete etcd's files" // left behind by the conversion from etcd's format
+			row[3] = "delete unused files" // from an adoption, a repair or a recovery
 		}
 		if s.DataKeys > 0 {
 			row[4], row[5] = s.KeyId, shortAge(s.NewestDataKeySeconds)+" old"

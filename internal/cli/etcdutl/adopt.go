@@ -64,7 +64,7 @@ func (u *utl) adopt(ctx context.Context, o adopt.Options) error {
 		target = datadir.Of(o.To, "")
 	}
 	u.FS = o.FS
-	o.Keys = func(ctx context.Context, _ string) (*encryption.Keys, error) { return u.newKeys(ctx, target) }
+	o.Keys = func(ctx context.Context, _ string) (*encryption.Keys, error) { return u.newKeys(ctx, target, false) }
 	o.Step = func(what string, bytes int64) (func(int), func()) {
 		bar := u.progress(what, bytes)
 		return bar.add, bar.end

@@ -51,7 +51,7 @@ func (u *utl) dumpCommand() *cobra.Command {
 // dumpWAL prints the records up to the first damaged one, and then the error.
 func (u *utl) dumpWAL(p datadir.Dirs) error {
 	sum, err := wal.Decrypt(u.FS, p.WAL, u.keys, func(r wal.Record) error {
-		_, err := fmt.Fprintf(u.Stdout, "%s %d %s\n", r.File, r.Offset, walRecordText(r))
+		_, err := fmt.Fprintf(u.Stdout, "%s %d %s\n", r.File, r.Offset, walRecordText(r, u.keys != nil))
 		return err
 	})
 	if err == nil && sum.Torn != "" {
@@ -60,11 +60,11 @@ func (u *utl) dumpWAL(p datadir.Dirs) error {
 	return err
 }
 
-func walRecordText(r wal.Record) string {
+func walRecordText(r wal.Record, decrypted bool) string {
 	switch {
 	case r.Entry != nil:
 		e := r.Entry
-		if r.Kind == wal.KindEncryptedEntry && len(e.Data) == 0 {
+		if r.Kind == wal.KindEncryptedEntry && !decrypted {
 			return fmt.Sprintf("entry term=%d index=%d encrypted", e.GetTerm(), e.GetIndex())
 		}
 		return fmt.Sprintf("entry term=%d index=%d %s", e.GetTerm(), e.GetIndex(), entryText(e))

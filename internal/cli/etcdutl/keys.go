@@ -60,8 +60,9 @@ func (u *utl) unlockIfGiven(ctx context.Context, p datadir.Dirs) error {
 	return u.unlock(ctx, p)
 }
 
-// newKeys creates the keyring of a new member if a key was given, or opens the existing keyring.
-func (u *utl) newKeys(ctx context.Context, p datadir.Dirs) (*encryption.Keys, error) {
+// newKeys creates the keyring of a new member if a key was given, or opens the existing keyring. The empty
+// argument is keyring.Options.Empty.
+func (u *utl) newKeys(ctx context.Context, p datadir.Dirs, empty bool) (*encryption.Keys, error) {
 	if u.keySource() == "" && u.Getenv("ETCD_ENCRYPTION_KEY") != "" {
 		u.logger().Warn("ETCD_ENCRYPTION_KEY is ignored, so the new member is not encrypted; " +
 			"set " + keyVariable + " or --encryption-key to encrypt it")
@@ -70,7 +71,7 @@ func (u *utl) newKeys(ctx context.Context, p datadir.Dirs) (*encryption.Keys, er
 	if err != nil {
 		return nil, err
 	}
-	o.DataDirs = []string{p.Data, p.WAL}
+	o.DataDirs, o.Empty = []string{p.Data, p.WAL}, empty
 	ring, err := keyring.Open(ctx, o)
 	return ring.Keys(), err
 }

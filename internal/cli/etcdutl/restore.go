@@ -336,7 +336,7 @@ func (u *utl) importContent(
 	if err := u.FS.MkdirAll(p.Checkpoints); err != nil {
 		return nil, err
 	}
-	if u.keys, err = u.newKeys(ctx, p); err != nil {
+	if u.keys, err = u.newKeys(ctx, p, true); err != nil {
 		return nil, err
 	}
 	u.logger().Info("Trimming membership information from the backend...")

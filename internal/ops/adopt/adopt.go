@@ -17,6 +17,7 @@ import (
 	"keelson/internal/storage/checkpoint"
 	"keelson/internal/storage/datadir"
 	"keelson/internal/storage/encryption"
+	"keelson/internal/storage/encryption/keyring"
 	"keelson/internal/storage/etcddb"
 	"keelson/internal/storage/wal"
 )
@@ -121,6 +122,9 @@ func Run(ctx context.Context, o Options) (Adopted, error) {
 	if err != nil {
 		return Adopted{}, err
 	}
+	if err := a.checkNotEncrypted(); err != nil {
+		return Adopted{}, err
+	}
 	due := true
 	if o.To == "" && Interrupted(o.FS, o.Source) {
 		due, err = a.resumeRun(ctx)
@@ -145,6 +149,20 @@ func Run(ctx context.Context, o Options) (Adopted, error) {
 		)
 	}
 	return Adopted{}, err
+}
+
+// checkNotEncrypted returns an error if the source has etcd's files although it is fully encrypted. Anyone
+// can forge those files, and an adoption would encrypt them with the member's data key and so make them
+// authentic. For the same reason, the keyring of an adoption becomes strict only when the member runs.
+func (a *adoption) checkNotEncrypted() error {
+	from := a.Source
+	entries, _ := keyring.Describe(a.FS, from.Member) // a.unlock reports a damaged keyring
+	if !keyring.IsStrict(entries) || !from.HasDB(a.FS) && !cutOff(a.FS, from) {
+		return nil
+	}
+	return fmt.Errorf("%s is fully encrypted, so the plaintext files of etcd in it may be forged: "+
+		"find out who can write to the disk and replace this member; if you ran etcd here yourself, "+
+		"move %s and any *.ckpt files in %s away", from.Data, path.Join(from.Member, keyring.FileName), from.Checkpoints)
 }
 
 // resumeRun completes the moves of an interrupted Run, or reverses the moves of an interrupted Undo. The

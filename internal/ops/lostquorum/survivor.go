@@ -119,9 +119,9 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 // checkDivergence returns an error if the member stopped because its data differed, and still has that
 // data. Package repair writes the file: docs/internals/flow-repair.md.
 func checkDivergence(src Source) error {
-	name := path.Join(src.Dirs.Member, "repair")
+	name := src.Dirs.RepairFile()
 	var job struct{ Kind, Received string }
-	b, err := vfs.ReadFile(src.FS, name, 1<<20)
+	b, err := vfs.ReadFile(encryption.FS{FS: src.FS, Keys: src.Keys}, name, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -6,7 +6,8 @@
 //	checkpoints, sidecars, index    replaced by the next ones
 //	raft log                        deleted when a checkpoint has its entries
 //
-// Plaintext files kept by an adoption or a repair are left alone; the operator must remove them.
+// When no plaintext file is left, the package makes the keyring strict. Plaintext files kept by an
+// adoption, a repair or a recovery are counted but left alone; the operator must remove them.
 //
 // The package also serves keelson.v1.Operations.EncryptionStatus and RotateKeys. Run is its only
 // goroutine.

@@ -71,8 +71,10 @@ func (m *Manager) Run(ctx context.Context) {
 		return
 	}
 	if u := Originals(m.FS, m.Dirs); u.Files > 0 && m.Ring.Keys().Enabled() {
-		m.Logger.Warn("files that an adoption or a repair has kept are plaintext: delete them when you do not need them",
-			zap.Int64("files", u.Files), zap.String("size", humanize.Bytes(uint64(u.Bytes))))
+		m.Logger.Warn("files that an adoption, a repair or a recovery has kept are plaintext: "+
+			"delete them when you do not need them",
+			zap.Int64("files", u.Files), zap.String("size", humanize.Bytes(uint64(u.Bytes))),
+			zap.Strings("directories", u.Dirs))
 	}
 	for ctx.Err() == nil {
 		keyring := m.Ring.Keys().Keyring()
@@ -152,7 +154,29 @@ func (m *Manager) convert(ctx context.Context) (left int64, err error) {
 	if left > 0 {
 		return left, nil
 	}
+	if keys.Enabled() && !keys.Strict() {
+		return s.Sum(isEncrypted).Files, m.makeStrict(ctx) // the new data key makes all files outdated
+	}
 	return 0, m.Ring.Forget(func(number uint32) bool { return s[number].Files > 0 })
+}
+
+// makeStrict makes the member reject plaintext files from now on. The caller has found none.
+func (m *Manager) makeStrict(ctx context.Context) error {
+	// A deleted plaintext file must not come back after a power failure.
+	dirs, err := revisionLogs(m.FS, m.Dirs)
+	if err != nil {
+		return err
+	}
+	for _, dir := range append(dirs, m.Dirs.Member, m.Dirs.Checkpoints, m.Dirs.WAL) {
+		if err := m.FS.SyncDir(dir); err != nil {
+			return err
+		}
+	}
+	if err := m.Ring.MakeStrict(ctx); err != nil {
+		return err
+	}
+	m.Logger.Info("the data directory is fully encrypted; plaintext files are rejected from now on")
+	return nil
 }
 
 // isCopied reports whether the newest checkpoint has a copy of this keyring.
@@ -181,6 +205,7 @@ func (m *Manager) EncryptionStatus(
 	if err := m.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
+	strict := m.Ring.Keys().Strict() // read first, because becoming strict makes files outdated
 	s, err := m.look()
 	if err != nil {
 		return nil, err
@@ -202,7 +227,7 @@ func (m *Manager) EncryptionStatus(
 		out.SourceError = status.Err.Error()
 	}
 	switch {
-	case keys.Enabled() && s[0].Files > 0:
+	case keys.Enabled() && (s[0].Files > 0 || !strict):
 		out.State = keelsonv1.EncryptionStatusResponse_ENCRYPTING
 	case keys.Enabled() && outdated.Files > 0:
 		out.State = keelsonv1.EncryptionStatusResponse_ROTATING

@@ -172,8 +172,8 @@ func TestRun(t *testing.T) {
 		if r.PlaintextBytes != 0 || r.PlaintextFiles != 0 || r.OutdatedBytes != 0 || r.EncryptedBytes == 0 ||
 			r.KeyId != "a" ||
 			r.Source != "file" ||
-			r.DataKeys != 1 {
-			t.Errorf("status = %v, want everything encrypted with one data key under file key a", r)
+			r.DataKeys != 2 {
+			t.Errorf("status = %v, want everything encrypted, and two data keys under file key a", r)
 		}
 
 		const week = 7 * 24 * 3600
@@ -187,8 +187,8 @@ func TestRun(t *testing.T) {
 
 		rotated, err := s.Conversion.RotateKeys(t.Context(), nil)
 		must(t, err)
-		if rotated.DataKey != 2 {
-			t.Errorf("DataKey after rotation = %d, want 2", rotated.DataKey)
+		if rotated.DataKey != 3 {
+			t.Errorf("DataKey after rotation = %d, want 3", rotated.DataKey)
 		}
 		s.await(encrypted)
 		s.stop()
@@ -233,6 +233,10 @@ func TestStates(t *testing.T) {
 	check(nil, off)
 	r := ring("file:keys")
 	check(r, encrypting)
+	write(r)
+	check(r, encrypting) // plaintext is still accepted
+	must(t, r.MakeStrict(t.Context()))
+	check(r, rotating)
 	write(r)
 	check(r, encrypted)
 	must(t, r.Rotate(t.Context()))

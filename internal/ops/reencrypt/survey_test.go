@@ -1,8 +1,10 @@
 package reencrypt
 
 import (
+	"errors"
 	"io/fs"
 	"maps"
+	"path"
 	"testing"
 
 	"keelson/internal/base/vfs"
@@ -47,5 +49,39 @@ func TestLook(t *testing.T) {
 	want := Survey{0: {Files: 2, Bytes: 8}, 7: {Files: 3, Bytes: 3 * info.Size}}
 	if got, err := Look(faulty, dirs); err != nil || !maps.Equal(got, want) {
 		t.Errorf("%v, error %v, want %v", got, err, want)
+	}
+}
+
+// TestOriginals checks that plaintext counts wherever a tool has left it, even next to a keyring, and that
+// encrypted leftovers and the files in use do not count.
+func TestOriginals(t *testing.T) {
+	disk, dirs := memfs.NewMem(), datadir.Of("data", "logs/wal")
+	keys := new(encryption.Keys)
+	keys.Set([]encryption.DataKey{{Number: 1}}, 1, 0, nil)
+	write := func(fsys vfs.FS, names ...string) {
+		t.Helper()
+		for _, name := range names {
+			if err := errors.Join(disk.MkdirAll(path.Dir(name)), vfs.WriteFile(fsys, name, []byte("x"))); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	const segment = "/0000000000000000-0000000000000000.wal"
+	leftovers := []string{
+		"data/member.before-1/snap/1.ckpt",
+		"data/member.before-2/snap/etcd/db",
+		"data/member.damaged-1/snap/1.ckpt.broken",
+		"data/member.restoring/snap/keys.index",
+		"data/member/member.damaged-2/wal" + segment,
+		"data/member/snap/etcd/db",
+		"logs/wal.before-1" + segment,
+		"logs/wal/etcd" + segment,
+	}
+	write(disk, leftovers...)
+	write(disk, "data/member.damaged-1/keyring", "data/member/snap/1.ckpt", "logs/wal"+segment, "logs/other"+segment)
+	write(encryption.FS{FS: disk, Keys: keys}, "data/member.before-3/snap/1.ckpt")
+	got := Originals(disk, dirs)
+	if want := len(leftovers); got.Files != int64(want) || len(got.Dirs) != want {
+		t.Errorf("Originals() = %+v, want one file in each of %d directories", got, want)
 	}
 }

@@ -22,7 +22,7 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// files returns the file system for checkpoints.
+// files returns the file system for checkpoints and the job.
 func (m *Manager) files() vfs.FS { return encryption.FS{FS: m.FS, Keys: m.Transfer.Keys} }
 
 // receive stores the leader's snapshot next to the old files, and sets j.Received.

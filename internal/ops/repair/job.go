@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path"
 	"time"
 
 	"keelson/internal/base"
@@ -37,7 +36,8 @@ func (r *request) idAfter() base.MemberID {
 }
 
 // job is a repair that the leader has agreed to. It is stored in the file member/repair. Package lostquorum
-// reads its Kind and Received fields.
+// reads its Kind and Received fields. The file is encrypted like a checkpoint, because a forged job could
+// make the member fetch its data from an attacker.
 type job struct {
 	request
 	Damage scrub.Damage `json:"damage"`
@@ -56,11 +56,11 @@ type job struct {
 
 const maxJSONBytes = 1 << 20
 
-func (m *Manager) jobFile() string { return path.Join(m.Dirs.Member, "repair") }
+func (m *Manager) jobFile() string { return m.Dirs.RepairFile() }
 
 // load reads the saved job into m.job, if the job file exists.
 func (m *Manager) load() error {
-	b, err := vfs.ReadFile(m.FS, m.jobFile(), maxJSONBytes)
+	b, err := vfs.ReadFile(m.files(), m.jobFile(), maxJSONBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (m *Manager) save(j *job) error {
 	if err != nil {
 		return err
 	}
-	if err := vfs.WriteFile(m.FS, m.jobFile()+".tmp", b); err != nil {
+	if err := vfs.WriteFile(m.files(), m.jobFile()+".tmp", b); err != nil {
 		return err
 	}
 	m.job = j

@@ -76,6 +76,9 @@ func (d Dirs) HasCheckpoint(fsys vfs.FS) bool {
 	return err == nil && len(indexes) > 0
 }
 
+// RepairFile is the name of the file that describes a repair in progress.
+func (d Dirs) RepairFile() string { return path.Join(d.Member, "repair") }
+
 // ReplacedPrefix begins the name of each directory with files that a repair has replaced.
 const ReplacedPrefix = "member.damaged-"
 

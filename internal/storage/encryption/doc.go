@@ -20,6 +20,7 @@
 //     after a crash, and any modified byte is detected.
 //   - A missing key, a wrong key and corruption produce different errors. Corruption is detected
 //     without a key, because the checksums cover the ciphertext.
+//   - Once the data directory is fully encrypted, plaintext files are rejected; see Keys.Strict.
 //
 // A nil *Keys writes plaintext and cannot read encrypted files. The package starts no goroutines.
 package encryption

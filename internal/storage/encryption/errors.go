@@ -21,6 +21,14 @@ const hint = "bring back the keyring and the files that this member used last; "
 // which indicates deliberate tampering.
 var ErrChanged = errors.New("the encrypted bytes were changed or exchanged")
 
+// ErrPlaintext means that a file in a fully encrypted data directory is not encrypted; see Keys.Strict.
+// It counts as damage, because a flipped bit in a header looks the same and the remedies are the same.
+var ErrPlaintext error = &FormatError{
+	Reason: "the file is not encrypted although the data directory is fully encrypted, so it is forged or damaged " +
+		"(find out who can write to the disk, and move the file away if someone has added it)",
+	Damaged: true,
+}
+
 // MissingKeyError means that a file needs a data key that is not available.
 type MissingKeyError struct {
 	Number uint32

@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"slices"
 )
 
 // InfoBytes is the length of an Info, which describes the encryption of a file:
@@ -21,7 +22,10 @@ import (
 const InfoBytes = 64
 
 const (
-	aes256GCM  = 1 // the only algorithm
+	// Both algorithms are AES-256-GCM. See FileKey.Legacy for the difference.
+	legacyAlgorithm = 1
+	algorithm       = 2
+
 	saltAt     = 8
 	checkAt    = 32
 	infoSumAt  = 60
@@ -43,6 +47,7 @@ func checksum(parts ...[]byte) uint32 {
 type FileKey struct {
 	number uint32
 	aead   cipher.AEAD
+	legacy bool
 }
 
 // NewFile returns the key and the Info for a new file with the given header. The caller stores the Info in
@@ -58,7 +63,7 @@ func (k *Keys) NewFile(header []byte) (*FileKey, []byte, error) {
 func (d *DataKey) newFile(header []byte) (*FileKey, []byte, error) {
 	info := make([]byte, InfoBytes)
 	binary.LittleEndian.PutUint32(info, d.Number)
-	binary.LittleEndian.PutUint32(info[4:], aes256GCM)
+	binary.LittleEndian.PutUint32(info[4:], algorithm)
 	_, _ = rand.Read(info[saltAt:checkAt]) // it never fails
 	f, err := d.derive(info[saltAt:checkAt])
 	if err != nil {
@@ -91,6 +96,7 @@ func (k *Keys) OpenFile(header, info []byte) (*FileKey, error) {
 	); err != nil {
 		return nil, ErrWrongKey
 	}
+	f.legacy = binary.LittleEndian.Uint32(info[4:]) == legacyAlgorithm
 	return f, nil
 }
 
@@ -102,7 +108,7 @@ func DataKeyNumber(header, info []byte) (uint32, error) {
 		return 0, &FormatError{Reason: "the file ends inside the description of its encryption", Damaged: true}
 	case checksum(header, info[:infoSumAt]) != binary.LittleEndian.Uint32(info[infoSumAt:]):
 		return 0, &FormatError{Reason: "the checksum of the description of the encryption does not match", Damaged: true}
-	case binary.LittleEndian.Uint32(info[4:]) != aes256GCM:
+	case !slices.Contains([]uint32{legacyAlgorithm, algorithm}, binary.LittleEndian.Uint32(info[4:])):
 		return 0, &FormatError{
 			Reason: fmt.Sprintf("encryption algorithm %d is not known to this release", binary.LittleEndian.Uint32(info[4:])),
 		}
@@ -135,6 +141,10 @@ func (f *FileKey) Number() uint32 {
 	}
 	return f.number
 }
+
+// Legacy reports whether the file was written by a release that did not encrypt raft entries without data.
+// The Info authenticates the answer.
+func (f *FileKey) Legacy() bool { return f.legacy }
 
 // Encrypt appends the ciphertext, which is Overhead bytes longer than text, to dst. Decrypt must be
 // given the same associated data. text and dst must not overlap.

@@ -10,7 +10,7 @@ import (
 )
 
 // FS encrypts files that are written once, from start to end, and read at any offset. Plaintext
-// files are read as they are.
+// files are read as they are, unless the keys are strict.
 //
 // After Create, each WriteAt must begin where the last one ended. The first Sync or SyncData ends the
 // file, and so does Close if anything was written. OpenReadWrite is for overwriting a file: it keeps
@@ -76,7 +76,7 @@ func (fs FS) write(open func(string) (vfs.File, error), name string) (vfs.File, 
 }
 
 // Open implements vfs.FS. If the file is encrypted, the error may be a *MissingKeyError,
-// ErrWrongKey or a *FormatError.
+// ErrWrongKey or a *FormatError. If it is not, the error may be ErrPlaintext.
 func (fs FS) Open(name string) (vfs.File, error) {
 	f, err := fs.FS.Open(name)
 	if err != nil {
@@ -84,7 +84,9 @@ func (fs FS) Open(name string) (vfs.File, error) {
 	}
 	info, err := readInfo(f)
 	switch {
-	case errors.Is(err, errPlaintext):
+	case errors.Is(err, errNoMagic) && fs.Keys.Strict():
+		err = ErrPlaintext
+	case errors.Is(err, errNoMagic):
 		return f, nil
 	case err == nil:
 		var r *reader
@@ -103,9 +105,9 @@ type fileInfo struct {
 	begin  int64  // offset of the first piece
 }
 
-var errPlaintext = errors.New("the file is not encrypted")
+var errNoMagic = errors.New("the file is not encrypted")
 
-// readInfo reads the header of a file. The error is errPlaintext, a *FormatError, or an I/O error.
+// readInfo reads the header of a file. The error is errNoMagic, a *FormatError, or an I/O error.
 func readInfo(f vfs.File) (i fileInfo, err error) {
 	head := make([]byte, fileHeadBytes+InfoBytes)
 	n, err := f.ReadAt(head, 0)
@@ -113,7 +115,7 @@ func readInfo(f vfs.File) (i fileInfo, err error) {
 	case err != nil && !errors.Is(err, io.EOF):
 		return i, err
 	case n < len(fileMagic) || string(head[:len(fileMagic)]) != fileMagic:
-		return i, errPlaintext
+		return i, errNoMagic
 	case n < len(head):
 		return i, &FormatError{Reason: "the file ends inside its header", Damaged: true}
 	}
@@ -148,7 +150,7 @@ func ReadKeyring(fsys vfs.FS, name string) (number uint32, keyring []byte, err e
 	if err == nil {
 		number, err = DataKeyNumber(i.header, i.info)
 	}
-	if errors.Is(err, errPlaintext) {
+	if errors.Is(err, errNoMagic) {
 		return 0, nil, f.Close()
 	}
 	return number, i.text, errors.Join(err, f.Close())

@@ -14,14 +14,15 @@ type DataKey struct {
 	Secret [DataKeyBytes]byte
 }
 
-// Keys holds the data keys of a member. It is safe for concurrent use. All methods except Set work
-// on a nil *Keys.
+// Keys holds the data keys of a member. It is safe for concurrent use. All methods except Set and
+// SetStrict work on a nil *Keys.
 type Keys struct {
 	mu      sync.RWMutex
 	keys    map[uint32]*DataKey
 	current uint32 // number of the key for new files, or 0 for plaintext
 	oldest  uint32
 	keyring []byte
+	strict  bool
 }
 
 // Set replaces the keys. New files use key number current, or are plaintext if current == 0.
@@ -39,6 +40,24 @@ func (k *Keys) Set(keys []DataKey, current, oldest uint32, keyring []byte) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.keys, k.current, k.oldest, k.keyring = byNumber, current, oldest, keyring
+}
+
+// SetStrict sets whether plaintext files are rejected.
+func (k *Keys) SetStrict(strict bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.strict = strict
+}
+
+// Strict reports whether the data directory is fully encrypted. Anyone who can write to the disk can
+// forge a plaintext file, so readers must then reject such files with ErrPlaintext.
+func (k *Keys) Strict() bool {
+	if k == nil {
+		return false
+	}
+	k.mu.RLock()
+	defer k.mu.RUnlock()
+	return k.strict
 }
 
 // Current returns the number of the data key for new files, or 0 if new files are plaintext.

@@ -134,6 +134,9 @@ func readHeader(f vfs.File, id uint64, keys *encryption.Keys) (*encryption.FileK
 	if why := checkHeader(b, id); why != "" {
 		return nil, &CorruptError{File: f.Name(), Reason: why}
 	}
+	if !isEncrypted(b) && keys.Strict() {
+		return nil, &CorruptError{File: f.Name(), Reason: encryption.ErrPlaintext.Error()}
+	}
 	if !isEncrypted(b) {
 		return nil, nil
 	}

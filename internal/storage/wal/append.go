@@ -152,7 +152,7 @@ func (w *WAL) encodeEntriesLocked(ents []*raftpb.Entry) {
 	for _, e := range ents {
 		t.locations = append(t.locations, newLocation(t.off+int64(len(t.buf)), t.sum))
 		head := wire.AppendRaftEntryHead(t.head[:0], e)
-		if t.seg.key == nil || len(e.Data) == 0 {
+		if t.seg.key == nil {
 			w.encodeLocked(KindEntry, head, e.Data)
 		} else {
 			w.encryptLocked(head, e.Data)

@@ -108,7 +108,7 @@ func (w *WAL) copyRecord(rec record) error {
 		if err != nil {
 			return err
 		}
-		if t.seg.key != nil && len(e.Data) > 0 {
+		if t.seg.key != nil {
 			w.encryptLocked(wire.AppendRaftEntryHead(t.head[:0], e.Message()), e.Data)
 			return nil
 		}

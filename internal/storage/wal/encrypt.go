@@ -14,9 +14,10 @@ import (
 
 // An encrypted segment differs from a plaintext one in two kinds of records:
 //
-//	crc | metadata | key | state | encrypted entry | entry without data | ...
+//	crc | metadata | key | state | encrypted entry | ...
 //
 // The checksums cover the bytes on disk, so corruption and torn writes are detected without a key.
+// Entries without data are encrypted too, or anyone could cancel a request by replacing its entry with one.
 
 // renewLocked switches to a new segment if the current segment does not use the current data key, so that
 // all new data is written under that key. If there is no spare, an encrypted segment stays in use for now.
@@ -39,10 +40,16 @@ func (w *WAL) renewLocked() error {
 	return fmt.Errorf("wal: the log cannot continue in an encrypted file: %w", err)
 }
 
+// emptyDataField is the tag and the length of an entry's empty data, which the entry's head leaves out.
+const emptyDataField = "\x22\x00"
+
 // encryptLocked adds an encrypted entry to the batch. The head argument is the part of the encoded entry that
 // precedes its data.
 func (w *WAL) encryptLocked(head, data []byte) {
 	t := &w.tail
+	if len(data) == 0 {
+		head = append(head, emptyDataField...)
+	}
 	length := len(head) - uvarintLen(uint64(len(data)))
 	fields := head[:length-1] // the tag of the data is one byte
 
@@ -64,7 +71,7 @@ func parseEntryRecord(rec record, encrypted bool) (e wire.RaftEntry, err error) 
 		err = fmt.Errorf("%w: its data is plaintext, and the segment is encrypted", errEntry)
 	case rec.kind == KindEncryptedEntry && !encrypted:
 		err = fmt.Errorf("%w: it is encrypted, and the segment has no key", errEntry)
-	case rec.kind == KindEncryptedEntry && len(e.Data) <= encryption.Overhead:
+	case rec.kind == KindEncryptedEntry && len(e.Data) < encryption.Overhead:
 		err = fmt.Errorf("%w: %d bytes of encrypted data", errEntry, len(e.Data))
 	}
 	return e, err
@@ -75,6 +82,8 @@ func parseEntryRecord(rec record, encrypted bool) (e wire.RaftEntry, err error) 
 // is encryption.ErrChanged.
 func (rec record) message(e wire.RaftEntry, key *encryption.FileKey) (*raftpb.Entry, error) {
 	switch {
+	case rec.kind == KindEntry && key != nil && !key.Legacy():
+		return nil, encryption.ErrChanged
 	case rec.kind == KindEntry:
 		return entryMessage(e), nil
 	case key == nil:
@@ -83,6 +92,9 @@ func (rec record) message(e wire.RaftEntry, key *encryption.FileKey) (*raftpb.En
 	}
 	fields := rec.data[:len(rec.data)-len(e.Data)-uvarintLen(uint64(len(e.Data)))-1]
 	text, err := key.Decrypt(make([]byte, 0, len(e.Data)-encryption.Overhead), e.Data, fields)
-	e.Data = text
+	e.Data = nil
+	if len(text) > 0 {
+		e.Data = text
+	}
 	return e.Message(), err
 }

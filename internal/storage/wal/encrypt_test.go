@@ -13,6 +13,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/vfs"
 	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/base/wire"
 	"keelson/internal/storage/encryption"
 )
 
@@ -452,5 +453,63 @@ func TestDecrypt(t *testing.T) {
 			continue
 		}
 		wantEntries(t, got, ents)
+	}
+}
+
+// TestForgedEntry checks that someone without the key can neither add an entry to an encrypted segment nor
+// cancel one by overriding it with an entry that has no data.
+func TestForgedEntry(t *testing.T) {
+	for _, forged := range []*raftpb.Entry{marked(3, 3)[0], entry(2, 1, 0)} {
+		opts := testOptions(newDisk(t))
+		opts.Keys = keysOf(1, 1, 1)
+		w := mustCreate(t, opts)
+		must(t, w.Append(nil, marked(1, 2), true))
+		w.tail.buf = w.tail.buf[:0]
+		w.encodeLocked(KindEntry, wire.AppendRaftEntryHead(nil, forged), forged.Data)
+		must(t, errors.Join(w.flushLocked(true), w.Close()))
+		if w, _, err := Open(opts, Position{}); err == nil {
+			t.Errorf("Open accepted a plaintext entry with %d bytes of data, want an error", len(forged.Data))
+			must(t, w.Close())
+		}
+	}
+}
+
+// TestStrictKeys checks that strict keys reject a plaintext segment after an encrypted one, whatever follows
+// its metadata.
+func TestStrictKeys(t *testing.T) {
+	for name, change := range map[string]func(disk *memfs.Mem, segment string, head int64){
+		"entries": func(*memfs.Mem, string, int64) {},
+		"nothing": func(disk *memfs.Mem, segment string, head int64) {
+			writeFile(t, disk, segment, readFile(t, disk, segment)[:head])
+		},
+		"a torn record": func(disk *memfs.Mem, segment string, head int64) {
+			writeFile(t, disk, segment, readFile(t, disk, segment)[:head+12])
+		},
+	} {
+		disk := newDisk(t)
+		opts := testOptions(disk)
+		opts.Keys = keysOf(1, 1, 1)
+		w := mustCreate(t, opts)
+		must(t, w.Append(nil, marked(1, 2), true))
+		setKeys(opts.Keys, 1, 1, 0)
+		awaitSpare(w)
+		must(t, w.Append(nil, marked(3, 3), true))
+		segment := w.tail.seg.name
+		must(t, w.Close())
+		var head int64
+		_, err := Verify(disk, testDir, func(r Record) error {
+			if r.Kind == KindMetadata {
+				head = r.Offset + r.Bytes
+			}
+			return nil
+		})
+		must(t, err)
+		change(disk, segment, head)
+		setKeys(opts.Keys, 1, 1, 1)
+		opts.Keys.SetStrict(true)
+		var damage *CorruptError
+		if _, _, err := Open(opts, Position{}); !errors.As(err, &damage) || damage.File != segment {
+			t.Errorf("a plaintext segment with %s: Open error = %v, want a CorruptError for %s", name, err, segment)
+		}
 	}
 }

@@ -50,6 +50,9 @@ func (h *history) read(s *scanner, seg *segment, last bool, yield func(frame) er
 	h.inSegment, h.encrypted = 0, false
 	for {
 		f, ok, err := s.next()
+		if h.inSegment == 2 && h.keys.Strict() && err == nil && (!ok || f.kind != KindKey) {
+			return nil, corrupt(seg.name, 0, "%v", encryption.ErrPlaintext)
+		}
 		switch {
 		case err != nil:
 			return h.classify(s, seg, err, last)
@@ -76,7 +79,9 @@ func (h *history) classify(s *scanner, seg *segment, cause error, last bool) (to
 	if !errors.As(cause, &bad) {
 		return nil, cause
 	}
-	if last && h.inSegment >= 2 {
+	// A segment gets its name after its head is synced, so the key record cannot be torn.
+	headIsComplete := h.inSegment >= 2 && (h.encrypted || !h.keys.Strict())
+	if last && headIsComplete {
 		isTorn, err := s.torn(bad)
 		if err != nil {
 			return nil, err

@@ -14,11 +14,13 @@
 //     rewrapped.
 //   - The source of the outer key is required only at startup, because a running member has its data
 //     keys in memory.
+//   - A strict keyring, which makes readers reject plaintext files, cannot be edited into one that
+//     accepts them, or be mixed with the data keys of another keyring, without the outer key.
 //   - No error, log line or file ever contains an unwrapped key.
 //
 // # The caller's responsibilities
 //
-// The caller holds the data directory's lock, starts Run (the only goroutine), and calls Forget. Each
-// encrypted checkpoint contains a copy of the keyring, so the caller should take a checkpoint soon
-// after a change to keep the newest copy complete.
+// The caller holds the data directory's lock, starts Run (the only goroutine), and calls Forget and
+// MakeStrict. Each encrypted checkpoint contains a copy of the keyring, so the caller should take a
+// checkpoint soon after a change to keep the newest copy complete.
 package keyring

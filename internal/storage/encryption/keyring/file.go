@@ -26,6 +26,9 @@ type Entry struct {
 	Annotations map[string][]byte `json:"annotations,omitempty"`
 	// Rewrite means that files under older data keys are outdated.
 	Rewrite bool `json:"rewrite,omitempty"`
+	// Strict means that the data directory is fully encrypted, so plaintext files are rejected. Wrapped
+	// authenticates this field; see dataKey.payload.
+	Strict bool `json:"strict,omitempty"`
 	// Sum is the CRC-32C (Castagnoli) of the line with this field omitted. It is only set in the file.
 	Sum uint32 `json:"sum,omitempty"`
 }

@@ -37,6 +37,8 @@ type harness struct {
 	kms  *fakeKMS
 	logs *observer.ObservedLogs
 	core zapcore.Core
+
+	hasData bool // the member has plaintext files from before its first key
 }
 
 func newHarness(t *testing.T) *harness {
@@ -107,7 +109,7 @@ func (s *harness) options(spec string) keyring.Options {
 		RunProgram: func(_ context.Context, program string, _ []string) ([]byte, error) {
 			return []byte("printed:" + secret(program)), nil
 		},
-		Dial: s.kms.dial, Refresh: time.Minute, Rotation: week, DataDirs: []string{"data"},
+		Dial: s.kms.dial, Refresh: time.Minute, Rotation: week, DataDirs: []string{"data"}, Empty: !s.hasData,
 	}
 }
 

@@ -27,6 +27,7 @@ type Options struct {
 	Member  string // the member's directory, which must exist
 	Sources Sources
 	Clock   clock.Clock
+	Logger  *zap.Logger
 
 	// Dependencies of the key sources.
 	Getenv     func(name string) string
@@ -35,18 +36,20 @@ type Options struct {
 
 	// The remaining fields are only used by Open.
 
+	// Empty means that the member has no data yet, so it is fully encrypted from the start.
+	Empty    bool
 	Refresh  time.Duration // time between two reads of the first source; must be positive
 	Rotation time.Duration // age at which a new data key is generated; 0 means never
 	DataDirs []string      // a key file inside any of these directories causes a warning
-	Logger   *zap.Logger
 	// AskForTime is called each time Open is about to wait, to extend the service manager's startup
 	// timeout.
 	AskForTime func()
 }
 
 // Open reads the keyring and unwraps the data keys, or generates the first data key if there are none.
-// Changes to an existing keyring are left to Run, because startup may still fail. Open waits up to
-// five minutes for a KMS. It returns nil for a member without encryption.
+// Changes to an existing keyring are left to Run, because startup may still fail, except that "plain"
+// takes effect immediately. Open waits up to five minutes for a KMS. It returns nil for a member
+// without encryption.
 func Open(ctx context.Context, o Options) (*Ring, error) {
 	entries, copyIn, err := read(o.FS, o.Member)
 	if err != nil {
@@ -54,6 +57,11 @@ func Open(ctx context.Context, o Options) (*Ring, error) {
 	}
 	if len(entries) == 0 && (o.Sources.Plain || len(o.Sources.list) == 0) {
 		return nil, nil
+	}
+	if len(entries) > 0 || !o.Empty {
+		if err := o.checkStrict(entries); err != nil {
+			return nil, err
+		}
 	}
 	if copyIn != "" {
 		o.Logger.Warn("the keyring is lost; using the copy in a checkpoint", zap.String("checkpoint", copyIn))
@@ -87,7 +95,10 @@ func Open(ctx context.Context, o Options) (*Ring, error) {
 // start unwraps the data keys, or generates the first data key. It writes the keyring file if that was lost.
 func (r *Ring) start(ctx context.Context, entries []Entry, lost bool) error {
 	if len(entries) == 0 {
-		return r.update(ctx, false)
+		if r.o.Empty {
+			return r.update(ctx, makeStrict)
+		}
+		return r.update(ctx, whatIsDue)
 	}
 	data, err := r.o.unwrap(ctx, entries)
 	if err != nil {
@@ -99,6 +110,9 @@ func (r *Ring) start(ctx context.Context, entries []Entry, lost bool) error {
 		}
 	}
 	r.use(data)
+	if r.o.Sources.Plain && IsStrict(entries) {
+		r.refresh(ctx) // if this fails, the member goes on encrypting until Run succeeds
+	}
 	return nil
 }
 
@@ -106,7 +120,10 @@ func (r *Ring) start(ctx context.Context, entries []Entry, lost bool) error {
 // returns nil for a member that is not encrypted.
 func Unlock(ctx context.Context, o Options) (*encryption.Keys, error) {
 	entries, _, err := read(o.FS, o.Member)
-	if err != nil || len(entries) == 0 {
+	if err != nil {
+		return nil, err
+	}
+	if err := o.checkStrict(entries); err != nil || len(entries) == 0 {
 		return nil, err
 	}
 	data, err := o.unwrap(ctx, entries)
@@ -153,12 +170,15 @@ func (s source) unwrap(ctx context.Context, o *Options, entries []Entry) ([]data
 	data := make([]dataKey, len(entries))
 	for i, e := range entries {
 		data[i].Entry = e
-		secret, err := outer.unwrap(ctx, e)
+		payload, err := outer.unwrap(ctx, e)
 		if err != nil {
 			return nil, err
 		}
-		if copy(data[i].secret[:], secret) != len(secret) || len(secret) != len(data[i].secret) {
-			return nil, fmt.Errorf("data key %d has %d bytes", e.Number, len(secret))
+		if err := data[i].setPayload(payload); err != nil {
+			return nil, err
+		}
+		if data[i].Strict != data[0].Strict || data[i].ringID != data[0].ringID {
+			return nil, fmt.Errorf("data key %d comes from another keyring; %s", e.Number, editedHint)
 		}
 	}
 	return data, nil

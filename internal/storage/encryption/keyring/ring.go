@@ -41,6 +41,7 @@ type Ring struct {
 type dataKey struct {
 	Entry
 	secret [encryption.DataKeyBytes]byte
+	ringID ringID // zero unless the key is strict
 	// stale means that the first source has to wrap this data key again.
 	stale bool
 }
@@ -77,7 +78,7 @@ func sleep(ctx context.Context, c clock.Clock, d time.Duration) bool {
 // refresh updates the keyring. It logs a failure only if it differs from the previous one.
 func (r *Ring) refresh(ctx context.Context) {
 	before := r.Status().Err
-	err := r.update(ctx, false)
+	err := r.update(ctx, whatIsDue)
 	switch {
 	case err == nil && before != nil:
 		r.o.Logger.Info("the keyring is up to date again")
@@ -94,15 +95,24 @@ func (r *Ring) Rotate(ctx context.Context) error {
 	if r == nil || r.o.Sources.Plain {
 		return errors.New("this member does not encrypt: start it with --encryption-key")
 	}
-	return r.update(ctx, true)
+	return r.update(ctx, rotate)
 }
 
+// change is what an update is asked to do, in addition to what is due.
+type change int
+
+const (
+	whatIsDue  change = iota
+	rotate            // add a data key that makes the older ones outdated
+	makeStrict        // rotate, and make all data keys strict
+)
+
 // update reads the first source and changes the keyring if something is due.
-func (r *Ring) update(ctx context.Context, rotate bool) error {
+func (r *Ring) update(ctx context.Context, c change) error {
 	r.changing.Lock()
 	defer r.changing.Unlock()
 	before := r.data()
-	after, err := r.next(ctx, before, rotate)
+	after, err := r.next(ctx, before, c)
 	if err != nil {
 		err = r.o.Sources.list[0].explain(err)
 	} else if after != nil {
@@ -132,23 +142,27 @@ func (r *Ring) update(ctx context.Context, rotate bool) error {
 
 // next returns all data keys, wrapped with the current outer key. It adds a new data key if a rotation is
 // due. It returns nil if nothing changes.
-func (r *Ring) next(ctx context.Context, data []dataKey, rotate bool) ([]dataKey, error) {
+func (r *Ring) next(ctx context.Context, data []dataKey, c change) ([]dataKey, error) {
 	first := r.o.Sources.list[0]
 	outer, err := first.look(ctx, &r.o)
 	if err != nil {
 		return nil, err
 	}
 	data = slices.Clone(data)
-	if rotate || r.rotationDue(data) {
+	if c != whatIsDue || r.rotationDue(data) {
 		k := dataKey{
-			Entry: Entry{Number: 1, Created: r.o.Clock.Now().UTC().Truncate(time.Second), Rewrite: rotate},
+			Entry: Entry{Number: 1, Created: r.o.Clock.Now().UTC().Truncate(time.Second)},
 			stale: true,
 		}
 		if n := len(data); n > 0 {
-			k.Number = data[n-1].Number + 1
+			k.Number, k.Rewrite = data[n-1].Number+1, c != whatIsDue
+			k.Strict, k.ringID = data[n-1].Strict, data[n-1].ringID
 		}
 		_, _ = rand.Read(k.secret[:]) // it never fails
 		data = append(data, k)
+	}
+	if c == makeStrict || r.o.Sources.Plain {
+		setStrict(data, c == makeStrict)
 	}
 	changed := false
 	for i := range data {
@@ -170,14 +184,14 @@ func (r *Ring) next(ctx context.Context, data []dataKey, rotate bool) ([]dataKey
 // wrap wraps a data key, then unwraps it to prove that the member will be able to restart. A KMS may
 // permit encryption but not decryption.
 func wrap(ctx context.Context, outer outerKeys, k *dataKey) error {
-	if err := outer.wrap(ctx, &k.Entry, k.secret[:]); err != nil {
+	if err := outer.wrap(ctx, &k.Entry, k.payload()); err != nil {
 		return err
 	}
-	secret, err := outer.unwrap(ctx, k.Entry)
+	payload, err := outer.unwrap(ctx, k.Entry)
 	if err != nil {
 		return fmt.Errorf("what it encrypts cannot be decrypted: %w", err)
 	}
-	if subtle.ConstantTimeCompare(secret, k.secret[:]) == 0 {
+	if subtle.ConstantTimeCompare(payload, k.payload()) == 0 {
 		return errors.New("it decrypts to something else than it has encrypted")
 	}
 	return nil
@@ -215,7 +229,7 @@ func (r *Ring) Forget(used func(number uint32) bool) error {
 		k.Rewrite = k.Rewrite || rewrite
 		rewrite = false
 		isNewest := i == len(data)-1
-		if used(k.Number) || !r.o.Sources.Plain && (isNewest || now.Sub(data[i+1].Created) < forgetAfter) {
+		if used(k.Number) || r.keys.Enabled() && (isNewest || now.Sub(data[i+1].Created) < forgetAfter) {
 			kept = append(kept, k)
 		} else {
 			rewrite = k.Rewrite
@@ -253,11 +267,13 @@ func (r *Ring) use(data []dataKey) {
 		if k.Rewrite {
 			oldest = k.Number
 		}
-		if !r.o.Sources.Plain {
+		if !r.o.Sources.Plain || k.Strict { // plaintext that is written under a strict keyring could not be read
 			current = k.Number
 		}
 	}
-	r.keys.Set(keys, current, oldest, encode(entriesOf(data)))
+	entries := entriesOf(data)
+	r.keys.SetStrict(IsStrict(entries))
+	r.keys.Set(keys, current, oldest, encode(entries))
 	r.state.Lock()
 	defer r.state.Unlock()
 	r.state.data = data

@@ -18,8 +18,9 @@ import (
 
 // Sources is the parsed value of --encryption-key. The zero value stands for no encryption.
 type Sources struct {
-	Plain bool     // new files are plaintext
-	list  []source // the first source wraps data keys; any source can unwrap them
+	Plain  bool     // new files are plaintext
+	Strict bool     // a data directory that is not fully encrypted is rejected
+	list   []source // the first source wraps data keys; any source can unwrap them
 }
 
 type source struct {
@@ -33,6 +34,7 @@ const (
 	fromCommand = "command"
 	fromKMS     = "kms"
 	plain       = "plain"
+	strict      = "strict"
 )
 
 const (
@@ -52,10 +54,16 @@ func ParseSources(spec string) (s Sources, err error) {
 		case kind == plain && place == "":
 			if i > 0 {
 				return Sources{}, errors.New(
-					`"plain" means that new files are plaintext, so it must come first; plaintext files can always be read`,
+					`"plain" means that new files are plaintext, so it must come first; it is not needed to read plaintext files`,
 				)
 			}
 			s.Plain = true
+			continue
+		case kind == strict && place == "":
+			if i > 0 || !strings.Contains(spec, ",") {
+				return Sources{}, errors.New(`"strict" must come first, followed by a source, as in strict,file:PATH`)
+			}
+			s.Strict = true
 			continue
 		case kind == fromKMS:
 			path, ok := strings.CutPrefix(place, "unix://")
@@ -67,7 +75,7 @@ func ParseSources(spec string) (s Sources, err error) {
 			place = path
 		case kind != fromFile && kind != fromEnv && kind != fromCommand:
 			return Sources{}, fmt.Errorf(
-				"source %d is unknown: each must begin with file:, env:, command: or kms:unix://, or be plain; "+
+				"source %d is unknown: each must begin with file:, env:, command: or kms:unix://, or be plain or strict; "+
 					"a key itself does not belong here, because other users can see it",
 				i+1,
 			)
