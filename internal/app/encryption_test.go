@@ -337,7 +337,7 @@ func TestStartErrors(t *testing.T) {
 			do:     func(disk *memfs.Mem) { must(t, disk.Corrupt(member+"/keyring", 100, 1)) },
 		},
 		{name: "bit in segment", source: "env:A", want: "seg is damaged at byte 0: the checksum", do: func(disk *memfs.Mem) { must(t, disk.Corrupt(newest(disk, member+"/revlog", ".seg"), 50, 1)) }},
-		{name: "bit in raft log", source: "env:A", want: "wal is damaged at offset 64: checksum", do: func(disk *memfs.Mem) { must(t, disk.Corrupt(newest(disk, member+"/wal", ".wal"), 100, 1)) }},
+		{name: "bit in raft log", source: "env:A", want: "wal is damaged at offset 88: checksum", do: func(disk *memfs.Mem) { must(t, disk.Corrupt(newest(disk, member+"/wal", ".wal"), 100, 1)) }},
 	} {
 		disk := own.CrashClone(memfs.CrashKeep, 0)
 		if c.do != nil {
