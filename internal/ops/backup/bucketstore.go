@@ -221,14 +221,18 @@ func (o *bucketObject) Close() error { return o.body.Close() }
 // List implements Store.
 func (s *bucketStore) List(ctx context.Context, prefix string) (all []Object, err error) {
 	opts := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}
-	for o := range s.client.Client.ListObjects(ctx, s.bucket, opts) {
-		if o.Err != nil {
-			err = o.Err // an error ends the listing
-			continue
+	for o := range s.client.Client.ListObjectsIter(ctx, s.bucket, opts) {
+		switch {
+		case o.Err != nil:
+			return nil, s.failed("s3:ListBucket", prefix, o.Err)
+		case len(all) >= MaxObjects:
+			return nil, tooManyObjects(s)
+		case !strings.HasSuffix(o.Key, "/"): // Some stores and tools create markers for directories.
+			all = append(all, Object{strings.TrimPrefix(o.Key, s.prefix), o.Size})
 		}
-		all = append(all, Object{strings.TrimPrefix(o.Key, s.prefix), o.Size})
 	}
-	if err != nil {
+	// The iterator ends without an error if the context is canceled.
+	if err := context.Cause(ctx); err != nil {
 		return nil, s.failed("s3:ListBucket", prefix, err)
 	}
 	return all, nil

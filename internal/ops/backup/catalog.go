@@ -3,228 +3,353 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
 	"path"
 	"slices"
 	"strings"
-	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"keelson/internal/base"
 )
 
-// Catalog is the content of a store, derived from the names of its objects.
+// Catalog is the content of a repository.
 type Catalog struct {
-	Bases []Base // complete bases, sorted by time
-	Logs  []Log  // sorted by revision
-	// Gaps are the revisions and times whose changes were not saved.
-	Gaps []Gap
-
-	ranges  []reach // sorted by history and revision
-	objects []Object
-	dirs    []directory // sorted by time; includes incomplete bases
+	Generations []*Generation // sorted by the time at which they began
 }
 
-// Base is a complete base.
-type Base struct {
-	Name     string // name of the base's directory
-	Revision int64
-	Time     time.Time
-	Bytes    int64 // stored size
-	history  int
-	object   string
+// Generation is the content of one generation's directory. Apart from Problems, it is derived only from objects
+// with an authentic header. It must not be modified.
+type Generation struct {
+	ID          base.GenerationID
+	Description *Description // nil if it is missing or damaged
+	Heartbeat   *Heartbeat   // nil if it is missing or damaged
+	// Unverified means that some objects are signed, but the Repository has no key to check them with.
+	Unverified bool
+
+	Bases []*Base // the complete bases, oldest first
+	Logs  []*Log  // sorted by their last index
+	// Chains are the restorable stretches of history, oldest first. Gaps are the stretches that should be
+	// restorable and are not.
+	Chains   []Chain
+	Gaps     []Gap
+	Problems []Problem
+	// Newest is the highest position that any file or the heartbeat mentions. It is zero if there is none.
+	Newest Position
+
+	incomplete []*Base            // bases that are being uploaded or deleted, or were abandoned
+	baseAt     map[Position]*Base // the newest base at each position
+	logTo      map[Position]*Log  // the last step on the way from a base to each position that can be reached
 }
 
-// Log is a stored log file, or the merged files of an hour.
-type Log struct {
-	LogFile
-	Name    string // object name
-	Bytes   int64  // stored size
-	Merged  bool
-	history int
+// Problem is an object that is missing, damaged or foreign.
+type Problem struct {
+	*DamagedError
+	index base.Index // the last raft index that the object may have held
 }
 
-// Gap is a range of revisions that cannot be restored by time. Those that have not been compacted
-// can still be restored by revision from the next base.
-type Gap struct {
-	From, To   int64     // both included
-	Start, End time.Time // the nearest restorable moments; if none follows, End is the last log file's time
-}
+// maxGenerations limits the work of reading a catalog. Each restore adds one generation.
+const maxGenerations = 10_000
 
-// reach is the contiguous range covered by a base and the log files after it. It may contain later bases.
-type reach struct {
-	history    int
-	from, to   int64 // revisions
-	start, end time.Time
-	logs       int
-}
-
-// ReadCatalog lists a store. It reads no objects.
-func ReadCatalog(ctx context.Context, s Store) (*Catalog, error) {
-	objects, err := s.List(ctx, "")
+// GenerationIDs returns the generations that have any object in the repository, authentic or not. It only lists.
+func (r *Repository) GenerationIDs(ctx context.Context) ([]base.GenerationID, error) {
+	objects, err := r.store.List(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	return newCatalog(objects), nil
-}
-
-func newCatalog(objects []Object) *Catalog {
-	c := &Catalog{objects: objects}
-	bases, manifests := map[string]Base{}, map[string]bool{}
+	found := map[base.GenerationID]bool{}
 	for _, o := range objects {
-		dir, rest, _ := strings.Cut(o.Name, "/")
-		d, ok := parseDirectory(dir)
-		if !ok {
-			continue
+		dir, _, ok := strings.Cut(o.Name, "/")
+		id, err := base.ParseGenerationID(dir)
+		if ok && err == nil && id != 0 {
+			found[id] = true
 		}
-		if n := len(c.dirs); n == 0 || c.dirs[n-1].name != dir {
-			c.dirs = append(c.dirs, d)
+	}
+	if len(found) > maxGenerations {
+		return nil, fmt.Errorf("%s has more than %d generations; delete the directories of old ones", r, maxGenerations)
+	}
+	return slices.Sorted(maps.Keys(found)), nil
+}
+
+// Catalog reads every generation. Objects outside the generations' directories are ignored.
+func (r *Repository) Catalog(ctx context.Context) (*Catalog, error) {
+	ids, err := r.GenerationIDs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c := &Catalog{}
+	for _, id := range ids {
+		g, err := r.Generation(ctx, id)
+		if err != nil {
+			return nil, err
 		}
+		c.Generations = append(c.Generations, g)
+	}
+	slices.SortStableFunc(c.Generations, func(a, b *Generation) int { return cmp.Compare(a.began(), b.began()) })
+	return c, nil
+}
+
+// Find returns the generation with the given ID, or nil if there is none.
+func (c *Catalog) Find(id base.GenerationID) *Generation {
+	for _, g := range c.Generations {
+		if g.ID == id {
+			return g
+		}
+	}
+	return nil
+}
+
+// Generation lists one generation and reads the headers of its objects. The result is empty if the generation does
+// not exist. Damage is reported in the result; an error means that the store could not be read.
+func (r *Repository) Generation(ctx context.Context, id base.GenerationID) (*Generation, error) {
+	g, err := r.readGeneration(ctx, id)
+	if err == nil && g.Err() != nil {
+		// A listing is not atomic, so a concurrent merge or deletion can look like a missing file.
+		return r.readGeneration(ctx, id)
+	}
+	return g, err
+}
+
+// headerReaders is the number of headers that are fetched at the same time.
+const headerReaders = 8
+
+// scanned is the result of reading the header of one object.
+type scanned struct {
+	description *Description
+	manifest    *Manifest
+	log         *Log
+	signed      bool
+	damage      *DamagedError
+}
+
+func (r *Repository) readGeneration(ctx context.Context, id base.GenerationID) (*Generation, error) {
+	g := &Generation{ID: id}
+	// The heartbeat is read first, so that every file that it mentions is in the listing.
+	heartbeat := new(Heartbeat)
+	signed, err := r.getHeader(ctx, path.Join(id.String(), heartbeatName), heartbeat)
+	heartbeatDamage, damaged := errors.AsType[*DamagedError](err)
+	switch {
+	case err == nil:
+		g.Heartbeat, g.Unverified = heartbeat, signed && r.key == nil
+	case !damaged:
+		return nil, err
+	}
+
+	objects, err := r.store.List(ctx, id.String()+"/")
+	if err != nil {
+		return nil, err
+	}
+	objects = slices.DeleteFunc(objects, func(o Object) bool { return strings.HasSuffix(o.Name, unfinished) })
+	r.forgetDeleted(id, objects)
+	headers := make([]scanned, len(objects))
+	var readers errgroup.Group
+	readers.SetLimit(headerReaders)
+	reading, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	for i := 0; i < len(objects) && reading.Err() == nil; i++ {
+		readers.Go(func() error {
+			if err := r.scan(reading, objects[i], &headers[i]); err != nil {
+				stop(err)
+			}
+			return nil
+		})
+	}
+	_ = readers.Wait() // The first error is the cause of the cancellation.
+	if err := context.Cause(reading); err != nil {
+		return nil, err
+	}
+
+	r.collect(g, objects, headers)
+	if damaged && (heartbeatDamage.Err != errMissing || len(g.Logs) > 0) {
+		// Without the heartbeat, there is no telling whether the newest files are missing too.
+		g.Problems = append(g.Problems, Problem{heartbeatDamage, math.MaxUint64})
+	}
+	g.link()
+	return g, nil
+}
+
+// forgetDeleted drops what is cached about a generation's objects that no longer exist.
+func (r *Repository) forgetDeleted(id base.GenerationID, existing []Object) {
+	exists := map[Object]bool{}
+	for _, o := range existing {
+		exists[o] = true
+	}
+	prefix := id.String() + "/"
+	deleted := func(o Object) bool { return !exists[o] && strings.HasPrefix(o.Name, prefix) }
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.logs, func(o Object, _ *Log) bool { return deleted(o) })
+	maps.DeleteFunc(r.damaged, func(o Object, _ error) bool { return deleted(o) })
+}
+
+// scan reads the header of an object, if its name says that it has one.
+func (r *Repository) scan(ctx context.Context, o Object, s *scanned) (err error) {
+	switch parts := strings.Split(o.Name, "/"); {
+	case len(parts) == 2 && parts[1] == descriptionName:
+		s.description = new(Description)
+		s.signed, err = r.getHeader(ctx, o.Name, s.description)
+	case len(parts) == 4 && parts[1] == baseDir && parts[3] == manifestName:
+		s.manifest = new(Manifest)
+		s.signed, err = r.getHeader(ctx, o.Name, s.manifest)
+	case len(parts) == 3 && parts[1] == logDir:
+		s.log, err = r.readLogHeader(ctx, o)
+		s.signed = err == nil && s.log.signed
+	}
+	if damage, ok := errors.AsType[*DamagedError](err); ok {
+		*s = scanned{damage: damage}
+		return nil
+	}
+	return err
+}
+
+// collect sorts the objects of a generation into its description, bases, log files and problems.
+func (r *Repository) collect(g *Generation, objects []Object, headers []scanned) {
+	r.mu.Lock()
+	damaged := maps.Clone(r.damaged)
+	r.mu.Unlock()
+	unexplained := map[string]Object{}
+	var bases []*Base
+	for i, o := range objects {
+		s := headers[i]
+		g.Unverified = g.Unverified || s.signed && r.key == nil
 		switch {
-		case rest == manifestName:
-			manifests[dir] = true
-		case strings.TrimSuffix(rest, ageSuffix) == databaseName:
-			bases[dir] = Base{dir, d.revision, d.at, o.Bytes, d.history, o.Name}
-		case path.Dir(rest) == logDir:
-			if f, merged, ok := parseLog(path.Base(rest)); ok {
-				f.Base = dir
-				c.Logs = append(c.Logs, Log{f, o.Name, o.Bytes, merged, d.history})
-			}
+		case s.damage != nil:
+			g.addProblem(o.Name, s.damage.Err)
+		case s.description != nil:
+			g.Description = s.description
+		case s.manifest != nil:
+			dir := path.Dir(o.Name)
+			bases = append(bases, &Base{*s.manifest, dir, Object{Name: snapshotOf(dir, s.signed)}})
+		case s.log != nil && damaged[o] != nil:
+			g.addProblem(o.Name, damaged[o])
+		case s.log != nil:
+			g.Logs = append(g.Logs, s.log)
+		default:
+			unexplained[o.Name] = o
 		}
 	}
-	for _, d := range c.dirs {
-		if b, ok := bases[d.name]; ok && manifests[d.name] {
-			c.Bases = append(c.Bases, b)
-		}
-	}
-	slices.SortStableFunc(c.Logs, func(a, b Log) int {
-		return cmp.Or(cmp.Compare(a.history, b.history), cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
-	})
-	c.findRanges()
-	return c
-}
+	delete(unexplained, path.Join(g.ID.String(), heartbeatName))
 
-// replacedAfter is how much older than a new base a backup with higher revisions must be before we
-// conclude that the cluster was restored from an older state. Smaller differences are normal, because
-// log files with later revisions are written while a base is being taken, and because clocks differ.
-const replacedAfter = 5 * time.Minute
-
-// historyOf returns the history that a new base belongs to.
-func (c *Catalog) historyOf(revision int64, at time.Time) int {
-	last := 1
-	for _, d := range c.dirs {
-		last = max(last, d.history)
-	}
-	replaced := func(history int, later int64, then time.Time) bool {
-		return history == last && later > revision && at.Sub(then) > replacedAfter
-	}
-	if slices.ContainsFunc(c.dirs, func(d directory) bool { return replaced(d.history, d.revision, d.at) }) ||
-		slices.ContainsFunc(c.Logs, func(l Log) bool { return replaced(l.history, l.To, l.Time) }) {
-		return last + 1
-	}
-	return last
-}
-
-// findRanges finds what can be restored, and the gaps.
-func (c *Catalog) findRanges() {
-	bases := slices.Clone(c.Bases)
-	slices.SortStableFunc(bases, func(a, b Base) int {
-		return cmp.Or(cmp.Compare(a.history, b.history), cmp.Compare(a.Revision, b.Revision))
-	})
-	var r *reach
 	for _, b := range bases {
-		if r == nil || b.history != r.history || b.Revision > r.to {
-			c.ranges = append(c.ranges, reach{history: b.history, from: b.Revision, to: b.Revision, start: b.Time, end: b.Time})
-			r = &c.ranges[len(c.ranges)-1]
-			if logs := c.cover(b.history, b.Revision, maxRevision); len(logs) > 0 {
-				last := logs[len(logs)-1]
-				r.to, r.end, r.logs = last.To, last.Time, len(logs)
-			}
-		}
-		if b.Revision == r.to && b.Time.After(r.end) { // nothing was written meanwhile
-			r.end = b.Time
+		o, found := unexplained[b.snapshot.Name]
+		delete(unexplained, o.Name)
+		b.snapshot.Bytes = o.Bytes
+		switch {
+		case !b.Complete || !found && g.Heartbeat != nil && !g.Heartbeat.lists(b):
+			g.incomplete = append(g.incomplete, b)
+		case !found:
+			g.addProblem(b.snapshot.Name, errMissing)
+		case o.Bytes != b.StoredBytes:
+			g.addProblem(o.Name, fmt.Errorf("it has %d bytes, but its manifest says %d", o.Bytes, b.StoredBytes))
+		case damaged[o] != nil:
+			g.addProblem(o.Name, damaged[o])
+		default:
+			g.Bases = append(g.Bases, b)
 		}
 	}
-	for i, r := range c.ranges {
-		lost := c.after(r)
-		// Bases that are retained longer have no log files between them, which does not count as a gap.
-		if i+1 < len(c.ranges) && c.ranges[i+1].history == r.history {
-			if next := c.ranges[i+1]; r.logs > 0 || len(lost) > 0 && lost[0].From <= next.from {
-				c.Gaps = append(c.Gaps, Gap{r.to + 1, next.from - 1, r.end, next.start})
-			}
-		} else if n := len(lost); n > 0 {
-			c.Gaps = append(c.Gaps, Gap{r.to + 1, lost[n-1].To, r.end, lost[n-1].Time})
+	for _, name := range slices.Sorted(maps.Keys(unexplained)) {
+		g.addProblem(name, errors.New("it belongs to no backup, or its manifest is missing or damaged"))
+	}
+	g.findMissing(objects, bases)
+}
+
+// findMissing reports the description and the bases that should exist but do not.
+func (g *Generation) findMissing(objects []Object, bases []*Base) {
+	description := path.Join(g.ID.String(), descriptionName)
+	if len(objects) > 0 && !slices.ContainsFunc(objects, func(o Object) bool { return o.Name == description }) {
+		g.addProblem(description, errMissing)
+	}
+	if g.Heartbeat == nil {
+		return
+	}
+	complete := map[string]bool{}
+	for _, b := range bases {
+		complete[path.Base(b.Name)] = b.Complete
+	}
+	for _, name := range g.Heartbeat.Bases {
+		if !complete[name] {
+			g.addProblem(path.Join(g.ID.String(), baseDir, name, manifestName), errMissing)
 		}
 	}
 }
 
-// after returns the log files that lie beyond r and are cut off from it by missing log files.
-func (c *Catalog) after(r reach) []Log {
-	i, _ := slices.BinarySearchFunc(c.Logs, r, func(l Log, r reach) int {
-		return cmp.Or(cmp.Compare(l.history, r.history), cmp.Compare(l.From, r.to+2))
-	})
-	end := i
-	for end < len(c.Logs) && c.Logs[end].history == r.history {
-		end++
+// addProblem records a problem, unless the object already has one.
+func (g *Generation) addProblem(name string, err error) {
+	const searched = 1000 // Beyond this many problems, duplicates are not worth a quadratic search.
+	if len(g.Problems) < searched && slices.ContainsFunc(g.Problems, func(p Problem) bool { return p.Name == name }) {
+		return
 	}
-	return c.Logs[i:end]
+	g.Problems = append(g.Problems, Problem{&DamagedError{name, err}, claimedIndex(name)})
 }
 
-// maxRevision is above every revision.
-const maxRevision = 1<<63 - 1
+// maxReported is how many gaps and problems an error lists.
+const maxReported = 10
 
-// cover returns the smallest set of a history's log files that covers the revisions in (from, to],
-// stopping at the first gap. Among equivalent log files it picks the last.
-func (c *Catalog) cover(history int, from, to int64) []Log {
-	find := func(history int) int {
-		i, _ := slices.BinarySearchFunc(
-			c.Logs,
-			history,
-			func(l Log, history int) int { return cmp.Compare(l.history, history) },
-		)
-		return i
+// Err returns an error that lists the generation's problems and gaps, or nil if there are none. It knows of damage
+// inside a file only if the Repository has read that file in full.
+func (g *Generation) Err() error {
+	var all []error
+	for _, p := range g.Problems {
+		all = append(all, p.DamagedError)
 	}
-	return cover(c.Logs[find(history):find(history+1)], from, to)
+	for _, gap := range g.Gaps {
+		all = append(all, errors.New(gap.String()))
+	}
+	return joinSome(all)
 }
 
-// cover implements Catalog.cover for the log files of a single history, sorted by revision.
-func cover(all []Log, from, to int64) (logs []Log) {
-	var best Log
-	for i := 0; i < len(all) && from < to; i++ {
-		l := all[i]
-		if l.From > from+1 {
-			if best.To <= from {
-				return logs
-			}
-			logs, from = append(logs, best), best.To
-			i-- // look at l again
-			continue
-		}
-		if l.To >= best.To {
-			best = l
-		}
+// joinSome is like errors.Join, but only counts the errors beyond maxReported.
+func joinSome(all []error) error {
+	if more := len(all) - maxReported; more > 0 {
+		all = append(all[:maxReported:maxReported], fmt.Errorf("and %d more", more))
 	}
-	if best.To > from && from < to {
-		logs = append(logs, best)
-	}
-	return logs
+	return errors.Join(all...)
 }
 
-// Newest returns the last revision that can be restored, and a time at which that revision was current. ok
-// is false if there is nothing to restore. If the cluster has a lower revision, it was restored from
-// an older state, and needs a new base before any more log files are written.
-func (c *Catalog) Newest() (revision int64, at time.Time, ok bool) {
-	if len(c.ranges) == 0 {
-		return 0, at, false
+// NewestBase returns the complete base that was taken last, or nil if there is none.
+func (g *Generation) NewestBase() *Base {
+	if len(g.Bases) == 0 {
+		return nil
 	}
-	r := c.ranges[len(c.ranges)-1]
-	return r.to, r.end, true
+	return g.Bases[len(g.Bases)-1]
 }
 
-// Oldest returns the time since which every moment can be restored, except for the gaps. If there are
-// no log files, it returns the time of the newest base.
-func (c *Catalog) Oldest() (at time.Time) {
-	for _, r := range c.ranges {
-		at = r.start
-		if r.logs > 0 {
-			break
-		}
+// began returns the earliest time that the generation mentions, or 0 if it mentions none.
+func (g *Generation) began() Millis {
+	var times []Millis
+	if g.Description != nil {
+		times = append(times, MillisOf(g.Description.Began))
 	}
-	return at
+	for _, b := range g.Bases {
+		times = append(times, b.Position.Time)
+	}
+	for _, l := range g.Logs {
+		times = append(times, l.Earliest)
+	}
+	if len(times) == 0 {
+		return 0
+	}
+	return slices.Min(times)
 }
+
+func (g *Generation) progress() Progress {
+	p := Progress{Index: g.Newest.Index}
+	if g.Heartbeat != nil {
+		p.Heartbeats = g.Heartbeat.Count
+	}
+	return p
+}
+
+// silentSince reports whether g has written nothing since the later generation was added to the repository.
+func (g *Generation) silentSince(later *Generation) bool {
+	if g.Description == nil || later.Description == nil {
+		return false
+	}
+	found, ok := later.Description.Found[g.ID]
+	return ok && (g.progress() == found || g.expired())
+}
+
+func (g *Generation) expired() bool { return g.Heartbeat != nil && g.Heartbeat.Expired }

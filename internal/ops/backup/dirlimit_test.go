@@ -19,8 +19,11 @@ func TestDirectoryHangs(t *testing.T) {
 	for n, hung := 1, true; hung; n++ {
 		synctest.Test(t, func(t *testing.T) {
 			disk, back, ctx := memfs.NewMem(), make(chan struct{}), t.Context()
-			disk.OnOp(func(i int, _ memfs.Op, _ string) {
-				if i == n {
+			must(t, disk.MkdirAll("/b"))
+			calls := 0
+			disk.OnOp(func(int, memfs.Op, string) {
+				calls++
+				if calls == n+1 {
 					<-back
 				}
 			})

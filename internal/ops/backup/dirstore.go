@@ -1,8 +1,10 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/url"
@@ -39,14 +41,28 @@ func (s *dirStore) failed(permission string, err error) error {
 	return err
 }
 
-// unfinished is the suffix of a file that is being written. Such a file is listed like an object, so
-// that the remains of an interrupted upload are deleted along with their base.
+// checkRoot returns an error if the store's directory does not exist. The store never creates it, because a
+// missing directory usually means that a share is not mounted. The error does not wrap fs.ErrNotExist, which
+// would stand for a missing object.
+func (s *dirStore) checkRoot() error {
+	_, err := s.fs.Stat(s.root)
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("the backup directory %s does not exist; mount the share, or create the directory", s.root)
+	}
+	return err
+}
+
+// unfinished is the suffix of a file that is being written. Such a file is listed like an object, but is not
+// part of any backup.
 const unfinished = ".part"
 
 // Put implements Store.
 func (s *dirStore) Put(ctx context.Context, name string, r io.Reader) (int64, error) {
 	name = path.Join(s.root, name)
 	f, err := limited(ctx, s, func() (vfs.File, error) {
+		if err := s.checkRoot(); err != nil {
+			return nil, err
+		}
 		if err := s.fs.MkdirAll(path.Dir(name)); err != nil {
 			return nil, err
 		}
@@ -85,7 +101,13 @@ func (w *fileWriter) Write(b []byte) (n int, err error) {
 
 // Get implements Store.
 func (s *dirStore) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	f, err := limited(ctx, s, func() (vfs.File, error) { return s.fs.Open(path.Join(s.root, name)) })
+	f, err := limited(ctx, s, func() (vfs.File, error) {
+		f, err := s.fs.Open(path.Join(s.root, name))
+		if errors.Is(err, fs.ErrNotExist) {
+			err = cmp.Or(s.checkRoot(), err)
+		}
+		return f, err
+	})
 	if err != nil {
 		return nil, s.failed("read", err)
 	}
@@ -97,7 +119,13 @@ func (s *dirStore) List(ctx context.Context, prefix string) ([]Object, error) {
 	return limited(ctx, s, func() ([]Object, error) { return s.list(prefix) })
 }
 
+// maxDepth is the number of nested directories that a listing enters. It ends loops of symbolic links.
+const maxDepth = 3
+
 func (s *dirStore) list(prefix string) ([]Object, error) {
+	if err := s.checkRoot(); err != nil {
+		return nil, s.failed("list", err)
+	}
 	var all []Object
 	var walk func(dir string) error
 	walk = func(dir string) error {
@@ -115,6 +143,10 @@ func (s *dirStore) list(prefix string) ([]Object, error) {
 			case errors.Is(err, fs.ErrNotExist): // deleted meanwhile
 			case err != nil:
 				return err
+			case len(all) >= MaxObjects:
+				return tooManyObjects(s)
+			case name == "lost+found": // Only root may read it.
+			case info.IsDir && strings.Count(name, "/") >= maxDepth:
 			case info.IsDir:
 				if err := walk(name); err != nil {
 					return err

@@ -12,6 +12,7 @@ import (
 // TestPutIsDurable checks that an object survives a power cut, with the directories that Put has created.
 func TestPutIsDurable(t *testing.T) {
 	disk := memfs.NewMem()
+	must(t, disk.MkdirAll("/mnt/backups"))
 	s, err := newDirStore(&url.URL{Path: "/mnt/backups"}, Outside{FS: disk, Clock: clock.Real{}})
 	if err == nil {
 		_, err = s.Put(t.Context(), "base/log/1", strings.NewReader("x"))
@@ -28,6 +29,7 @@ func TestPutIsDurable(t *testing.T) {
 func TestDeleteAfterKill(t *testing.T) {
 	for seed := range uint64(20) {
 		disk := memfs.NewMem()
+		must(t, disk.MkdirAll("/b"))
 		s, err := newDirStore(&url.URL{Path: "/b"}, Outside{FS: disk, Clock: clock.Real{}})
 		if err == nil {
 			_, err = s.Put(t.Context(), "log/old", strings.NewReader("x"))

@@ -1,31 +1,34 @@
-// Package backup reads and writes backup repositories, whose format is described in
-// docs/reference/format/backup.md. A repository holds bases (full backups) and log files (the changes
-// between them). Nothing in this package needs a running member.
+// Package backup reads and writes backup repositories. Nothing in it needs a running member. The format is
+// described in docs/reference/format/backup.md, and the reasons for it in ADR 10.
+//
+// A repository has one directory for each generation. A generation consists of bases (full backups), each at
+// one [Position], and log files, each of which leads from one Position to another.
 //
 // # Main types
 //
 //	Store       objects in a directory or an S3 bucket
-//	Repository  writes bases and log files, merges log files, deletes
-//	Catalog     bases, log files and gaps, derived from the names of objects
-//	Retention   what can be deleted
-//	Reader      finds the state at a revision or time, and fetches it as the content of a database file
+//	Key         signs and encrypts objects, or verifies and decrypts them
+//	Repository  a Store with a Key; the entry point for everything below
+//	Catalog     the generations in a repository, with their authenticated files, gaps and problems
+//	Writer      adds to one generation, merges its log files and applies the retention policy
+//	Point       a restore point, which Repository.Resolve finds for a Selector
+//	State       the data at a Point, which Repository.Open fetches
+//	Digester    computes the digest of the live keys, on the member and again during a restore
 //
 // # Guarantees
 //
-//   - A base without a manifest does not count as a backup, so the caller can verify the base between
-//     WriteBase and WriteManifest.
-//   - Everything is compressed and encrypted before it reaches the Store. A Repository has public
-//     keys only.
-//   - Memory is bounded: three parts of an upload, the largest record, the leases and users, and 16
-//     bytes per key for a base.
-//   - If an object is missing, truncated or damaged, the error names the object.
+//   - Open returns exactly the keys that the generation had at the point's revision, or an error.
+//   - With a Key, no byte from the store is parsed or decrypted into a result before its signature or hash has
+//     been checked, and no object is deleted that the key has not authenticated.
+//   - Memory use is bounded by three parts of an upload, the largest record, the leases and users, and 20 to 40
+//     bytes per key.
 //
 // # Out of scope
 //
-// Scheduling, comparison with other members, rate limiting and metrics are up to the caller. There is
-// no locking, so two members may write to a repository at the same time.
+// Scheduling, comparison with other members and metrics are up to the caller. There is no locking, so two
+// members may write to one generation at the same time.
 //
 // # Goroutines
 //
-// One for each upload, until the upload ends.
+// An upload uses one goroutine and a listing uses several. All of them end before the call returns.
 package backup

@@ -1,144 +1,348 @@
 package backup
 
 import (
+	"bufio"
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"keelson/internal/base"
-	"keelson/internal/state/timeline"
+	"keelson/internal/state"
 	"keelson/internal/storage/checkpoint"
-	"keelson/internal/storage/revlog"
 )
 
-// LogFile describes the changes of a range of revisions.
-type LogFile struct {
-	Base     string // directory of the newest base, see Manifest.Base
-	From, To int64  // main revisions, both included
-	// Time is a time when To was the current revision. It is stored in milliseconds.
-	Time time.Time
+// Log is the header of a log file. A member writes log files with one segment, and later merges them into one file
+// per hour.
+type Log struct {
+	From     Position `json:"from"`
+	To       Position `json:"to"`
+	Segments int      `json:"segments"`
+	// Earliest and Latest bound all times in the file, except From.Time.
+	Earliest Millis `json:"earliest"`
+	Latest   Millis `json:"latest"`
+
+	Object `json:"-"`
+	signed bool
 }
 
-// Parts of a log file, see docs/reference/format/backup.md.
+// Segment describes the changes between two positions. Its revisions are those after From.Revision, up to and
+// including To.Revision. There are none if only users, leases or the like have changed.
+type Segment struct {
+	From Position `json:"from"`
+	To   Position `json:"to"`
+	// Marks date the revisions within the segment. They are in the order in which they were taken, which is not
+	// the order of their times if the clock was set back.
+	Marks []Mark `json:"marks,omitempty"`
+}
+
+// Mark records that the store had reached Revision at Time. The time must be read after the revision.
+type Mark struct {
+	Revision int64  `json:"r"`
+	Time     Millis `json:"t"`
+}
+
+// maxMarks is the most marks that a segment keeps. After a long outage of the store, only every nth mark is kept.
+const maxMarks = 10_000
+
+// thinMarks returns the first mark of each revision in the segment, at most maxMarks of them.
+func (s Segment) thinMarks() []Mark {
+	var all, kept []Mark
+	last := s.From.Revision
+	for _, m := range s.Marks {
+		if m.Revision > last && m.Revision <= s.To.Revision {
+			all = append(all, m)
+			last = m.Revision
+		}
+	}
+	for i := 0; i < len(all); i += (len(all) + maxMarks - 1) / maxMarks {
+		kept = append(kept, all[i])
+	}
+	return kept
+}
+
+// The payload of a segment is a sequence of items: a kind, and then varints with the main revision, the
+// subrevision and the length of the data that follows.
 const (
-	logMagic   = "KEELBKUP"
-	logVersion = 1
+	itemPut    = 1 // the data is a marshaled KeyValue
+	itemDelete = 2 // the data is a marshaled KeyValue with only a key
+	itemStores = 3 // the data is a checkpoint with the leases, members, alarms and users at the segment's end
 
-	partRecords = 1
-	partState   = 2
-	partTimes   = 3
-	partEnd     = 4
-
-	logHeadBytes  = len(logMagic) + 4
-	partHeadBytes = 1 + 8
-	endBytes      = 16
-	// recordsPartBytes is about the size of a part with records.
-	recordsPartBytes = 256 << 10
+	// maxItemBytes matches the largest raft message.
+	maxItemBytes = 512 << 20
+	bufferBytes  = 256 << 10
 )
 
-// ErrIncomplete means that records of the range are missing: a compaction has removed them.
-var ErrIncomplete = errors.New("the range is incomplete")
+type item struct {
+	kind byte
+	rev  base.Revision
+	data []byte
+}
 
-// WriteLog stores the changes in a range of revisions and returns the length of the stored object. The write
-// function must add every record in the range; if a record is missing, the error is ErrIncomplete.
-func (r *Repository) WriteLog(ctx context.Context, f LogFile, write func(w *LogWriter) error) (bytes int64, err error) {
-	name := f.object(logSuffix + r.Recipients.suffix())
-	s, err := r.Recipients.seal(ctx, r.Store, name, func(out io.Writer) error {
-		w := &LogWriter{file: f, out: out, last: base.Revision{Main: f.From - 1, Sub: -1}}
-		if _, err := out.Write(binary.LittleEndian.AppendUint32([]byte(logMagic), logVersion)); err != nil {
+func writeItem(w *bufio.Writer, it item) error {
+	if len(it.data) > maxItemBytes {
+		return fmt.Errorf("revision %d has %d bytes, which exceeds the limit of %d", it.rev.Main, len(it.data), maxItemBytes)
+	}
+	head := append(w.AvailableBuffer(), it.kind)
+	head = binary.AppendUvarint(head, uint64(it.rev.Main))
+	head = binary.AppendUvarint(head, uint64(it.rev.Sub))
+	head = binary.AppendUvarint(head, uint64(len(it.data)))
+	_, _ = w.Write(head) // The next Write reports the error.
+	_, err := w.Write(it.data)
+	return err
+}
+
+// readItems passes each item to the yield function. The data is valid until that function returns.
+func readItems(in io.Reader, yield func(item) error) error {
+	r := bufio.NewReaderSize(in, 32<<10)
+	var data bytes.Buffer
+	for {
+		kind, err := r.ReadByte()
+		if err == io.EOF {
+			return nil
+		}
+		var numbers [3]uint64
+		for i := 0; i < len(numbers) && err == nil; i++ {
+			numbers[i], err = binary.ReadUvarint(r)
+		}
+		if err != nil {
+			return truncatedAtEOF(err)
+		}
+		if numbers[2] > maxItemBytes {
+			return fmt.Errorf("it has an item of %d bytes, which exceeds the limit of %d", numbers[2], maxItemBytes)
+		}
+		// The buffer grows as the bytes arrive, so a false length allocates nothing.
+		data.Reset()
+		if _, err := io.CopyN(&data, r, int64(numbers[2])); err != nil {
+			return truncatedAtEOF(err)
+		}
+		rev := base.Revision{Main: int64(numbers[0]), Sub: int64(numbers[1])}
+		if err := yield(item{kind, rev, data.Bytes()}); err != nil {
 			return err
 		}
-		if err := write(w); err != nil {
+	}
+}
+
+// ErrIncomplete means that some records of a segment are missing, usually because a compaction has removed them.
+var ErrIncomplete = errors.New("some revisions are missing")
+
+// sequence checks that the records of a segment have no holes.
+type sequence struct {
+	last base.Revision
+	end  int64
+}
+
+func newSequence(s Segment) sequence {
+	// No record can follow the subrevision -2, so the first record must begin a new revision.
+	return sequence{last: base.Revision{Main: s.From.Revision, Sub: -2}, end: s.To.Revision}
+}
+
+func (s *sequence) add(rev base.Revision) error {
+	sameRevision := rev == base.Revision{Main: s.last.Main, Sub: s.last.Sub + 1}
+	nextRevision := rev == base.Revision{Main: s.last.Main + 1}
+	if !sameRevision && !nextRevision || rev.Sub < 0 || rev.Main > s.end {
+		return fmt.Errorf("%w: record %v follows revision %d", ErrIncomplete, rev, s.last.Main)
+	}
+	s.last = rev
+	return nil
+}
+
+func (s *sequence) finish() error {
+	if s.last.Main != s.end {
+		return fmt.Errorf("%w: the records end at revision %d instead of %d", ErrIncomplete, s.last.Main, s.end)
+	}
+	return nil
+}
+
+// LogWriter writes the payload of a segment.
+type LogWriter struct {
+	out      *bufio.Writer
+	index    base.Index
+	sequence sequence
+}
+
+// Record adds the next record, in revision order. The payload is the marshaled KeyValue, and is not retained.
+func (w *LogWriter) Record(rev base.Revision, tombstone bool, payload []byte) error {
+	if err := w.sequence.add(rev); err != nil {
+		return err
+	}
+	kind := byte(itemPut)
+	if tombstone {
+		kind = itemDelete
+	}
+	return writeItem(w.out, item{kind, rev, payload})
+}
+
+// Stores adds the leases, members, alarms and users from a checkpoint that was captured at the segment's end. The
+// call may be omitted if they are known to be the same as at the segment's start; see StoresDigest.
+func (w *LogWriter) Stores(ck *checkpoint.Checkpoint) error {
+	if ck.Applied != w.index {
+		return fmt.Errorf("the checkpoint is at index %d, but the segment ends at %d", ck.Applied, w.index)
+	}
+	saved := *ck
+	saved.Log, saved.Sections = nil, storeSections(ck)
+	b, err := saved.Encode()
+	if err != nil {
+		return err
+	}
+	return writeItem(w.out, item{kind: itemStores, data: b})
+}
+
+// storeSections returns the sections of a checkpoint that a restore needs.
+func storeSections(ck *checkpoint.Checkpoint) []checkpoint.Section {
+	var sections []checkpoint.Section
+	for _, name := range []string{state.SectionLeases, state.SectionMembers, state.SectionAlarms, state.SectionAuth} {
+		if data, ok := ck.Section(name); ok {
+			sections = append(sections, checkpoint.Section{Name: name, Data: data})
+		}
+	}
+	return sections
+}
+
+// StoresDigest returns a digest of what LogWriter.Stores would save, so that the caller can detect changes.
+func StoresDigest(ck *checkpoint.Checkpoint) (digest [sha256.Size]byte) {
+	h := sha256.New()
+	for _, s := range storeSections(ck) {
+		fmt.Fprintf(h, "%s %d:", s.Name, len(s.Data))
+		h.Write(s.Data)
+	}
+	h.Sum(digest[:0])
+	return digest
+}
+
+// WriteLog stores a log file with one segment, and returns the size of the object. The write function must add
+// every record of the segment; otherwise the error wraps ErrIncomplete. s.From must be the position of a base or
+// the end of an earlier log file. Marks outside the segment's revisions are ignored.
+func (w *Writer) WriteLog(ctx context.Context, s Segment, write func(*LogWriter) error) (int64, error) {
+	size, err := w.writeLog(ctx, s, write)
+	if err != nil {
+		return 0, fmt.Errorf("back up the changes from revision %d to %d: %w", s.From.Revision, s.To.Revision, err)
+	}
+	return size, nil
+}
+
+func (w *Writer) writeLog(ctx context.Context, s Segment, write func(*LogWriter) error) (int64, error) {
+	s.Marks = s.thinMarks()
+	l := Log{From: s.From, To: s.To, Segments: 1, Earliest: s.To.Time, Latest: s.To.Time}
+	for _, m := range s.Marks {
+		l.Earliest, l.Latest = min(l.Earliest, m.Time), max(l.Latest, m.Time)
+	}
+	if err := checkOrder(s.From, s.To); err != nil {
+		return 0, err
+	}
+	if err := w.beginLog(ctx, s.From); err != nil {
+		return 0, err
+	}
+	name := logName(w.id, s.From, s.To)
+	size, err := w.repo.upload(ctx, name, func(out io.Writer) error {
+		frames := newFrameWriter(out, name, w.repo.key)
+		if err := errors.Join(frames.writeJSON(frameHeader, l), frames.writeJSON(frameSegment, s)); err != nil {
 			return err
 		}
-		return w.end()
+		err := w.repo.key.encode(frames, func(out io.Writer) error {
+			payload := &LogWriter{bufio.NewWriterSize(out, bufferBytes), s.To.Index, newSequence(s)}
+			if err := write(payload); err != nil {
+				return err
+			}
+			return errors.Join(payload.sequence.finish(), payload.out.Flush())
+		})
+		if err != nil {
+			return err
+		}
+		return frames.end()
+	})
+	if err == nil {
+		w.advance(s.To)
+	}
+	return size, err
+}
+
+// checkOrder checks that a segment or a log file leads forward, so that links cannot form a cycle.
+func checkOrder(from, to Position) error {
+	if to.Index <= from.Index || to.Revision < from.Revision || from.Revision < 1 {
+		return fmt.Errorf("it leads from index %d and revision %d to index %d and revision %d",
+			from.Index, from.Revision, to.Index, to.Revision)
+	}
+	return nil
+}
+
+// readLogHeader returns the header of a log file, from the cache if possible.
+func (r *Repository) readLogHeader(ctx context.Context, o Object) (*Log, error) {
+	r.mu.Lock()
+	l := r.logs[o]
+	r.mu.Unlock()
+	if l != nil {
+		return l, nil
+	}
+	l = &Log{Object: o}
+	err := r.fetch(ctx, o.Name, func(in io.Reader) error {
+		frames, err := newFrameReader(in, o.Name, r.key, l)
+		if err != nil {
+			return err
+		}
+		l.signed = frames.signed
+		return checkOrder(l.From, l.To)
 	})
 	if err != nil {
-		return 0, fmt.Errorf("back up revisions %d to %d: %w", f.From, f.To, err)
+		return nil, err
 	}
-	return s.bytes, nil
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.logs[o] = l
+	return l, nil
 }
 
-// LogWriter writes a log file.
-type LogWriter struct {
-	file           LogFile
-	out            io.Writer
-	last           base.Revision
-	records, bytes uint64
-	buf            []byte // records
-	times          timeline.Timeline
+// maxSegments limits the segments in a log file. An hour has at most 3,600.
+const maxSegments = 10_000
+
+// readSegments reads a whole log file, and passes each segment with its encoded payload to the visit function,
+// which need not read the payload. It checks that the segments lead from l.From to l.To.
+func (r *Repository) readSegments(ctx context.Context, l *Log, visit func(Segment, io.Reader) error) error {
+	return r.fetch(ctx, l.Name, func(in io.Reader) error {
+		frames, err := newFrameReader(in, l.Name, r.key, new(Log))
+		if err != nil {
+			return err
+		}
+		if err := frames.next(); err != nil {
+			return err
+		}
+		at := l.From
+		for n := 0; n < maxSegments && frames.kind == frameSegment; n++ {
+			var s Segment
+			if err := frames.readJSON(frameSegment, &s); err != nil {
+				return err
+			}
+			if s.From != at || len(s.Marks) > maxMarks {
+				return fmt.Errorf("its segment at index %d does not continue the one before", s.From.Index)
+			}
+			if err := errors.Join(checkOrder(s.From, s.To), frames.next()); err != nil {
+				return err
+			}
+			payload := &payloadReader{frames: frames}
+			if err := visit(s, payload); err != nil {
+				return err
+			}
+			if _, err := io.Copy(io.Discard, payload); err != nil {
+				return err
+			}
+			at = s.To
+		}
+		if at != l.To {
+			return fmt.Errorf("it ends at index %d, but its header says %d", at.Index, l.To.Index)
+		}
+		return frames.end()
+	})
 }
 
-// Record adds the next record, in revision order. It does not keep r.
-func (w *LogWriter) Record(r *revlog.Record) error {
-	next := base.Revision{Main: w.last.Main, Sub: w.last.Sub + 1}
-	if r.Rev != next && r.Rev != (base.Revision{Main: w.last.Main + 1}) || r.Rev.Main < w.file.From ||
-		r.Rev.Main > w.file.To {
-		return fmt.Errorf("%w: revision %v follows %v", ErrIncomplete, r.Rev, w.last)
-	}
-	w.last = r.Rev
-	was := len(w.buf)
-	w.buf = revlog.AppendRecord(w.buf, r)
-	w.records++
-	w.bytes += uint64(len(w.buf) - was)
-	if len(w.buf) < recordsPartBytes {
+// segmentsOf returns the segments of a log file, after checking every seal. It does not decrypt.
+func (r *Repository) segmentsOf(ctx context.Context, l *Log) ([]Segment, error) {
+	var all []Segment
+	err := r.readSegments(ctx, l, func(s Segment, _ io.Reader) error {
+		all = append(all, s)
 		return nil
-	}
-	return w.flush()
-}
-
-func (w *LogWriter) flush() error {
-	err := w.part(partRecords, w.buf)
-	w.buf = w.buf[:0]
-	if cap(w.buf) > 4*recordsPartBytes {
-		w.buf = nil
-	}
-	return err
-}
-
-func (w *LogWriter) part(kind byte, data []byte) error {
-	if len(data) == 0 {
-		return nil
-	}
-	if _, err := w.out.Write(binary.LittleEndian.AppendUint64([]byte{kind}, uint64(len(data)))); err != nil {
-		return err
-	}
-	_, err := w.out.Write(data)
-	return err
-}
-
-// State adds leases, members, alarms and users as of the end of the range. The checkpoint's Log is
-// ignored. The call may be omitted if only records have changed since the previous file.
-func (w *LogWriter) State(ck *checkpoint.Checkpoint) error {
-	if ck.Revision != w.file.To {
-		return fmt.Errorf("the state is of revision %d, not %d", ck.Revision, w.file.To)
-	}
-	sent := *ck
-	sent.Log = nil
-	b, err := sent.Encode()
-	if err != nil {
-		return err
-	}
-	return w.part(partState, b)
-}
-
-// Time records a point in time and the revision that was current then. One point per second is enough.
-// No point is needed for the end of the range.
-func (w *LogWriter) Time(p timeline.Point) { w.times.Note(p.Time, p.Revision) }
-
-func (w *LogWriter) end() error {
-	if w.last.Main != w.file.To {
-		return fmt.Errorf("%w: the last revision is %v", ErrIncomplete, w.last)
-	}
-	if err := w.flush(); err != nil {
-		return err
-	}
-	if err := w.part(partTimes, w.times.AppendTo(nil)); err != nil {
-		return err
-	}
-	totals := binary.LittleEndian.AppendUint64(make([]byte, 0, endBytes), w.records)
-	return w.part(partEnd, binary.LittleEndian.AppendUint64(totals, w.bytes))
+	})
+	return all, r.noteDamage(l.Object, err)
 }

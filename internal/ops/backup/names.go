@@ -3,80 +3,49 @@ package backup
 import (
 	"fmt"
 	"path"
-	"strconv"
 	"strings"
-	"time"
+
+	"keelson/internal/base"
 )
 
-// Names of objects. They are the index of the repository: see docs/reference/format/backup.md.
+// These are the names in the directory of a generation. See docs/reference/format/backup.md.
 const (
-	markName     = "keelson-backup.json"
-	checkName    = "keelson-check"
-	manifestName = "manifest.json"
-	databaseName = "base.db.zst"
-	logDir       = "log"
-	logSuffix    = ".log.zst"
-	mergedSuffix = ".tar"
-	ageSuffix    = ".age"
-
-	baseTimeLayout = "20060102T150405Z"
+	descriptionName = "generation"
+	heartbeatName   = "heartbeat"
+	baseDir         = "base"
+	manifestName    = "manifest"
+	snapshotName    = "snapshot.db.zst"
+	ageSuffix       = ".age"
+	logDir          = "log"
 )
 
-// baseName returns the name of the directory of a base. Histories count from 1, see
-// Repository.WriteBase.
-func baseName(at time.Time, revision int64, history int) string {
-	name := fmt.Sprintf("%s-r%016x", at.UTC().Format(baseTimeLayout), revision)
-	if history > 1 {
-		name += fmt.Sprintf("-h%d", history)
-	}
-	return name
+const (
+	baseNameFormat = "%012d-r%d-%s-%s"
+	logNameFormat  = "%012d-%012d-r%d-%d-%d.log"
+)
+
+// baseName returns the name of a base's directory. The time and the member keep two bases at one position apart.
+func baseName(id base.GenerationID, m Manifest) string {
+	taken := m.Taken.Time().Format("20060102T150405.000Z")
+	name := fmt.Sprintf(baseNameFormat, m.Position.Index, m.Position.Revision, taken, m.Member)
+	return path.Join(id.String(), baseDir, name)
 }
 
-// directory is the name of a base's directory, decoded.
-type directory struct {
-	name     string
-	at       time.Time
-	revision int64
-	history  int
+// logName returns the name of a log file.
+func logName(id base.GenerationID, from, to Position) string {
+	name := fmt.Sprintf(logNameFormat, from.Index, to.Index, from.Revision, to.Revision, int64(to.Time))
+	return path.Join(id.String(), logDir, name)
 }
 
-func parseDirectory(name string) (d directory, ok bool) {
-	stamp, rest, _ := strings.Cut(name, "-r")
-	at, err := time.Parse(baseTimeLayout, stamp)
-	number, history, later := strings.Cut(rest, "-h")
-	d = directory{name: name, at: at, history: 1}
-	if err == nil {
-		d.revision, err = strconv.ParseInt(number, 16, 64)
+// claimedIndex returns the last raft index that an object would hold if its name were true, or 0 if the name is not
+// that of a log file or of a file in a base. It is used to judge objects that cannot be authenticated.
+func claimedIndex(name string) base.Index {
+	var from, to base.Index
+	switch parts := strings.Split(name, "/"); {
+	case len(parts) == 3 && parts[1] == logDir:
+		_, _ = fmt.Sscanf(parts[2], "%d-%d-r", &from, &to) // A failure leaves the result at 0.
+	case len(parts) == 4 && parts[1] == baseDir:
+		_, _ = fmt.Sscanf(parts[2], "%d-r", &to)
 	}
-	if err == nil && later {
-		d.history, err = strconv.Atoi(history)
-	}
-	return d, err == nil && baseName(d.at, d.revision, d.history) == name
+	return to
 }
-
-// object returns the name of the log file.
-func (f LogFile) object(suffix string) string {
-	return path.Join(f.Base, logDir, fmt.Sprintf("%016x-%016x-%d%s", f.From, f.To, f.Time.UnixMilli(), suffix))
-}
-
-// parseLog decodes the name of a log file, without its directory.
-func parseLog(name string) (f LogFile, merged, ok bool) {
-	numbers, suffix, _ := strings.Cut(name, ".")
-	merged = "."+suffix == mergedSuffix
-	if !merged && strings.TrimSuffix("."+suffix, ageSuffix) != logSuffix {
-		return f, false, false
-	}
-	var err [3]error
-	parts := strings.Split(numbers, "-")
-	if len(parts) != len(err) {
-		return f, false, false
-	}
-	var ms int64
-	f.From, err[0] = strconv.ParseInt(parts[0], 16, 64)
-	f.To, err[1] = strconv.ParseInt(parts[1], 16, 64)
-	ms, err[2] = strconv.ParseInt(parts[2], 10, 64)
-	f.Time = time.UnixMilli(ms).UTC()
-	return f, merged, err == [3]error{} && f.From > 0 && f.From <= f.To && path.Base(f.object("."+suffix)) == name
-}
-
-func isEncrypted(name string) bool { return strings.HasSuffix(name, ageSuffix) }

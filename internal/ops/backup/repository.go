@@ -3,143 +3,185 @@ package backup
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"path"
+	"sync"
 
 	"keelson/internal/base"
+	"keelson/internal/base/safetext"
 )
 
-// Repository writes one cluster's backups to a store. It is safe for concurrent use.
+// Repository gives access to the backups in a Store. It is safe for concurrent use.
+//
+// It remembers the headers of the log files that it has read, so reading a catalog again costs little more than a
+// listing. It also remembers the objects that it has found damaged, and leaves them out of later catalogs.
 type Repository struct {
-	Store      Store
-	Cluster    base.ClusterID
-	Recipients Recipients
+	store Store
+	key   *Key
+
+	mu      sync.Mutex
+	logs    map[Object]*Log
+	damaged map[Object]error
 }
 
-// mark is the content of keelson-backup.json.
-type mark struct {
-	Version int    `json:"version"`
-	Cluster string `json:"cluster"`
+// NewRepository returns a Repository. The key is a member key for writing, a restore key for restoring, or nil
+// for plaintext backups. Any key, or none, is enough to read a catalog.
+func NewRepository(s Store, key *Key) *Repository {
+	return &Repository{store: s, key: key, logs: map[Object]*Log{}, damaged: map[Object]error{}}
 }
 
-const (
-	formatVersion = 1
-	maxJSONBytes  = 1 << 20
-)
+// String returns the URL of the store, without secrets.
+func (r *Repository) String() string { return r.store.String() }
 
-// Claim writes the cluster ID to an empty store, or checks the ID that is there. If the store belongs
-// to another cluster, the error names it. Call Claim before the first write.
-func (r *Repository) Claim(ctx context.Context) error {
-	var m mark
-	err := readJSON(ctx, r.Store, markName, &m)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return putJSON(ctx, r.Store, markName, mark{formatVersion, r.Cluster.String()})
-	case err != nil:
-		return err
-	case m.Version != formatVersion:
-		return fmt.Errorf("%s has format version %d, this release knows %d", r.Store, m.Version, formatVersion)
-	case m.Cluster != r.Cluster.String():
-		return fmt.Errorf(
-			"%s belongs to cluster %s, this is cluster %s; choose another prefix",
-			r.Store,
-			m.Cluster,
-			r.Cluster,
-		)
-	}
-	return nil
-}
-
-// ClusterOf returns the ID of the cluster that writes to a store, in hexadecimal.
-func ClusterOf(ctx context.Context, s Store) (string, error) {
-	var m mark
-	err := readJSON(ctx, s, markName, &m)
-	return m.Cluster, err
-}
-
-// Check writes, reads, lists and deletes a small object. A missing permission is a *PermissionError.
-func (r *Repository) Check(ctx context.Context) error {
-	text := []byte("written by a check of the permissions\n")
-	if _, err := r.Store.Put(ctx, checkName, bytes.NewReader(text)); err != nil {
-		return err
-	}
-	got, err := readSmall(ctx, r.Store, checkName)
-	if err != nil {
-		return err
-	}
-	all, err := r.Store.List(ctx, checkName)
-	if err != nil {
-		return err
-	}
-	if !bytes.Equal(got, text) || len(all) != 1 {
-		return fmt.Errorf(
-			"%s has returned %d bytes of %d, and listed %d objects instead of one",
-			r.Store,
-			len(got),
-			len(text),
-			len(all),
-		)
-	}
-	return r.Store.Delete(ctx, checkName)
-}
-
-// Delete deletes as many of the objects as possible, and returns the first error. Some stores refuse
-// to delete an object for a time (object lock).
-func (r *Repository) Delete(ctx context.Context, names []string) (deleted int, err error) {
-	for _, name := range names {
-		failed := r.Store.Delete(ctx, name)
-		if failed == nil {
-			deleted++
-		} else if err == nil {
-			err = failed
-		}
-		if ctx.Err() != nil {
-			break
-		}
-	}
-	return deleted, err
-}
-
-func putJSON(ctx context.Context, s Store, name string, v any) error {
-	b, err := json.MarshalIndent(v, "", "  ")
-	if err == nil {
-		_, err = s.Put(ctx, name, bytes.NewReader(append(b, '\n')))
-	}
-	return err
-}
-
-func readJSON(ctx context.Context, s Store, name string, v any) error {
-	b, err := readSmall(ctx, s, name)
-	if err != nil {
-		return err
-	}
-	if err := json.Unmarshal(b, v); err != nil {
-		return &DamagedError{name, err}
-	}
-	return nil
-}
-
-func readSmall(ctx context.Context, s Store, name string) ([]byte, error) {
-	in, err := s.Get(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	b, err := io.ReadAll(io.LimitReader(in, maxJSONBytes))
-	return b, errors.Join(err, in.Close())
-}
-
-// DamagedError reports that an object is missing or differs from what was stored.
+// DamagedError reports that an object is missing, is not authentic, or differs from what was stored.
 type DamagedError struct {
-	Name string
+	Name string // untrusted; Error escapes it
 	Err  error
 }
 
 func (e *DamagedError) Error() string {
-	return fmt.Sprintf("%s is damaged: %v", path.Clean(e.Name), e.Err)
+	return fmt.Sprintf("%s cannot be used: %v", safetext.Escape(e.Name), e.Err)
 }
 
 func (e *DamagedError) Unwrap() error { return e.Err }
+
+var errMissing = errors.New("it is missing")
+
+// callerError marks an error that is not the fault of the object being read, such as a full local disk.
+type callerError struct{ error }
+
+func (e callerError) Unwrap() error { return e.error }
+
+// fetch passes the content of an object to the read function. An error from that function becomes a *DamagedError,
+// unless it is a callerError or the store itself has failed.
+func (r *Repository) fetch(ctx context.Context, name string, read func(io.Reader) error) error {
+	object, err := r.store.Get(ctx, name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return &DamagedError{name, errMissing}
+	}
+	if err != nil {
+		return err
+	}
+	defer object.Close()
+	in := &objectReader{ctx: ctx, r: object}
+	err = read(in)
+	if err == nil {
+		return nil
+	}
+	if in.failed != nil {
+		return fmt.Errorf("read %s: %w", safetext.Escape(name), in.failed)
+	}
+	if other, ok := errors.AsType[callerError](err); ok {
+		return other.error
+	}
+	return &DamagedError{name, err}
+}
+
+// objectReader remembers an error from the store, so that it is not mistaken for damage.
+type objectReader struct {
+	ctx    context.Context
+	r      io.Reader
+	failed error
+}
+
+func (o *objectReader) Read(b []byte) (n int, err error) {
+	err = context.Cause(o.ctx)
+	if err == nil {
+		n, err = o.r.Read(b)
+	}
+	if err != nil && err != io.EOF {
+		o.failed = err
+	}
+	return n, err
+}
+
+// noteDamage records the result of reading an object in full, and returns err.
+func (r *Repository) noteDamage(o Object, err error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	damage, ok := errors.AsType[*DamagedError](err)
+	switch {
+	case err == nil:
+		delete(r.damaged, o)
+	case ok && damage.Name == o.Name && damage.Err != errMissing:
+		r.damaged[o] = damage.Err
+	}
+	return err
+}
+
+// getHeader reads an object that consists only of a header, and reports whether it is signed.
+func (r *Repository) getHeader(ctx context.Context, name string, header any) (signed bool, err error) {
+	err = r.fetch(ctx, name, func(in io.Reader) error {
+		frames, err := newFrameReader(in, name, r.key, header)
+		if err != nil {
+			return err
+		}
+		signed = frames.signed
+		if err := frames.next(); err != nil {
+			return err
+		}
+		return frames.end()
+	})
+	return signed, err
+}
+
+// putHeader stores an object that consists only of a header.
+func (r *Repository) putHeader(ctx context.Context, name string, header any) error {
+	var b bytes.Buffer
+	frames := newFrameWriter(&b, name, r.key)
+	if err := errors.Join(frames.writeJSON(frameHeader, header), frames.end()); err != nil {
+		return err
+	}
+	_, err := r.store.Put(ctx, name, &b)
+	return err
+}
+
+// errStopped is what the write function of an upload gets after the store has failed.
+var errStopped = errors.New("the store stopped accepting data")
+
+// upload stores the output of the write function and returns its length. If that fails, no object is created.
+func (r *Repository) upload(ctx context.Context, name string, write func(io.Writer) error) (int64, error) {
+	reader, writer := io.Pipe()
+	done := make(chan error, 1)
+	var size int64
+	go func() {
+		n, err := r.store.Put(ctx, name, reader)
+		size = n
+		_ = reader.CloseWithError(errStopped) // This unblocks the writer.
+		done <- err
+	}()
+	err := write(writer)
+	if err != nil {
+		// Do not wrap err, because an io.EOF would make the truncated object look complete.
+		_ = writer.CloseWithError(fmt.Errorf("%s was not written: %v", name, err))
+	} else {
+		_ = writer.Close()
+	}
+	failed := <-done
+	if failed != nil && (err == nil || errors.Is(err, errStopped)) {
+		err = failed
+	}
+	return size, err
+}
+
+// CheckAccess writes, reads, lists and deletes a small object, which is named after the member so that concurrent
+// checks do not interfere. A missing permission is a *PermissionError.
+func (r *Repository) CheckAccess(ctx context.Context, member base.MemberID) error {
+	name := fmt.Sprintf("keelson-check-%016x", uint64(member))
+	if err := r.putHeader(ctx, name, "written by a check of the permissions"); err != nil {
+		return err
+	}
+	if _, err := r.getHeader(ctx, name, new(string)); err != nil {
+		return err
+	}
+	listed, err := r.store.List(ctx, name)
+	if err != nil {
+		return err
+	}
+	if len(listed) == 0 {
+		return fmt.Errorf("%s does not list an object that was just written", r)
+	}
+	return r.store.Delete(ctx, name)
+}

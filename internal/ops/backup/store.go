@@ -29,6 +29,13 @@ type Store interface {
 	String() string
 }
 
+// MaxObjects limits the result of Store.List, which fails if there are more. A week of backups has about a thousand.
+const MaxObjects = 1 << 20
+
+func tooManyObjects(s Store) error {
+	return fmt.Errorf("%s has more than %d objects; give the backups a directory or prefix of their own", s, MaxObjects)
+}
+
 // Object is an entry in the result of Store.List.
 type Object struct {
 	Name  string

@@ -1,0 +1,209 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"sync"
+	"time"
+
+	"keelson/internal/base"
+)
+
+// HeartbeatInterval is how often the member that takes backups should call Writer.Heartbeat.
+const HeartbeatInterval = time.Minute
+
+// Description is the first object of a generation. It never changes.
+type Description struct {
+	base.Generation
+	Cluster string `json:"cluster"` // the cluster ID, in hexadecimal
+	// Found records how far the other generations had got when this one was added to the repository.
+	Found map[base.GenerationID]Progress `json:"found,omitempty"`
+}
+
+// Progress changes whenever the cluster of a generation writes to the repository.
+type Progress struct {
+	Index      base.Index `json:"index"`
+	Heartbeats uint64     `json:"heartbeats"`
+}
+
+// Heartbeat is the one object of a generation that is rewritten regularly. It shows that the cluster is still
+// running, and says which files must exist.
+type Heartbeat struct {
+	Count uint64 `json:"count"`
+	// Tip is the newest position that had been stored, and Current is a time at which nothing had changed since.
+	Tip     Position `json:"tip"`
+	Current Millis   `json:"current"`
+	// LogSince is the position from which log files should cover every change. It is zero if there are none.
+	LogSince Position `json:"log_since,omitzero"`
+	Bases    []string `json:"bases"` // the directories of the bases, without their parent
+	// Expired means that a later generation has applied its retention policy to this one. Only bases remain.
+	Expired bool `json:"expired,omitempty"`
+}
+
+// maxListedBases keeps a heartbeat within one frame. If there are more bases, the loss of the oldest goes unnoticed.
+const maxListedBases = 5000
+
+func (h *Heartbeat) lists(b *Base) bool { return slices.Contains(h.Bases, path.Base(b.Name)) }
+
+func (h *Heartbeat) addBase(b *Base) {
+	if !h.lists(b) {
+		h.Bases = append(h.Bases, path.Base(b.Name))
+	}
+	h.Bases = h.Bases[max(0, len(h.Bases)-maxListedBases):]
+}
+
+// ErrGone means that the generation's description has disappeared from the repository, because the store was
+// emptied or a different disk is mounted. The caller needs a new Writer.
+var ErrGone = errors.New("the backups of this generation have disappeared from the repository")
+
+// WriterConfig configures a Writer.
+type WriterConfig struct {
+	Generation base.Generation
+	Cluster    base.ClusterID
+	Member     base.MemberID
+	Retention  Retention
+}
+
+// Writer adds to one generation. WriteLog and Heartbeat may run concurrently with each other and with one call of
+// WriteBase, Merge or Expire.
+type Writer struct {
+	repo      *Repository
+	id        base.GenerationID
+	member    base.MemberID
+	retention Retention
+
+	// turn holds a token while the heartbeat is being changed and stored. Unlike a mutex, it lets waiters give up.
+	turn      chan struct{}
+	heartbeat Heartbeat
+	logBegun  bool // a heartbeat with LogSince has been stored
+
+	mu  sync.Mutex
+	tip Position
+}
+
+// NewWriter adds a generation to the repository unless it is already there, and returns a Writer for it along with
+// its current content. It writes nothing to an existing generation, so the caller can first check that
+// Generation.Newest is in the member's own history.
+func (r *Repository) NewWriter(ctx context.Context, cfg WriterConfig) (*Writer, *Generation, error) {
+	g, err := r.Generation(ctx, cfg.Generation.ID)
+	if err != nil {
+		return nil, nil, err
+	}
+	if g.Unverified {
+		return nil, nil, fmt.Errorf("the backups in %s are encrypted, but this member would write plaintext; "+
+			"start it with the same --backup-key as the other members", r)
+	}
+	if g.Description == nil {
+		if err := r.describe(ctx, cfg); err != nil {
+			return nil, nil, err
+		}
+		g, err = r.Generation(ctx, cfg.Generation.ID)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	w := &Writer{
+		repo: r, id: g.ID, member: cfg.Member, retention: cfg.Retention,
+		turn: make(chan struct{}, 1), tip: g.Newest,
+	}
+	if g.Heartbeat != nil {
+		w.heartbeat = *g.Heartbeat
+		w.heartbeat.Bases, w.heartbeat.Expired = slices.Clone(g.Heartbeat.Bases), false
+		w.logBegun = g.Heartbeat.LogSince.Index != 0
+	}
+	w.heartbeat.LogSince = g.logSince()
+	for _, b := range g.Bases {
+		if g.Heartbeat == nil || b.Position.Index >= g.Heartbeat.Tip.Index {
+			w.heartbeat.addBase(b)
+		}
+	}
+	return w, g, nil
+}
+
+// describe stores the description of a new generation.
+func (r *Repository) describe(ctx context.Context, cfg WriterConfig) error {
+	c, err := r.Catalog(ctx)
+	if err != nil {
+		return err
+	}
+	d := Description{Generation: cfg.Generation, Cluster: cfg.Cluster.String(), Found: map[base.GenerationID]Progress{}}
+	for _, other := range c.Generations {
+		if other.ID != d.ID && other.Description != nil {
+			d.Found[other.ID] = other.progress()
+		}
+	}
+	return r.putHeader(ctx, path.Join(d.ID.String(), descriptionName), d)
+}
+
+// read returns the current content of the Writer's generation.
+func (w *Writer) read(ctx context.Context) (*Generation, error) {
+	g, err := w.repo.Generation(ctx, w.id)
+	if err == nil && g.Description == nil {
+		return nil, ErrGone
+	}
+	return g, err
+}
+
+// checkPresent returns ErrGone if the generation's description is missing or damaged.
+func (w *Writer) checkPresent(ctx context.Context) error {
+	_, err := w.repo.getHeader(ctx, path.Join(w.id.String(), descriptionName), new(Description))
+	if _, ok := errors.AsType[*DamagedError](err); ok {
+		return ErrGone
+	}
+	return err
+}
+
+// advance records that a position has been stored.
+func (w *Writer) advance(p Position) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p.Index >= w.tip.Index {
+		w.tip = p
+	}
+}
+
+// Heartbeat records that the cluster is running. The given time is when the caller last saw that everything had
+// been saved.
+func (w *Writer) Heartbeat(ctx context.Context, current time.Time) error {
+	if err := w.checkPresent(ctx); err != nil {
+		return err
+	}
+	return w.updateHeartbeat(ctx, func(h *Heartbeat) { h.Current = MillisOf(current) })
+}
+
+// beginLog prepares for a log file that starts at the given position. Before the first log file, it stores a
+// heartbeat, so that a reader can insist on one.
+func (w *Writer) beginLog(ctx context.Context, from Position) error {
+	if err := w.checkPresent(ctx); err != nil || w.logBegun {
+		return err
+	}
+	err := w.updateHeartbeat(ctx, func(h *Heartbeat) {
+		if h.LogSince.Index == 0 {
+			h.LogSince = from
+		}
+	})
+	w.logBegun = err == nil
+	return err
+}
+
+// updateHeartbeat applies the change function to the heartbeat and stores the result.
+func (w *Writer) updateHeartbeat(ctx context.Context, change func(*Heartbeat)) error {
+	select {
+	case w.turn <- struct{}{}:
+		defer func() { <-w.turn }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	h := &w.heartbeat
+	w.mu.Lock()
+	if h.Tip != w.tip {
+		h.Tip, h.Current = w.tip, w.tip.Time
+	}
+	w.mu.Unlock()
+	h.Count++
+	change(h)
+	return w.repo.putHeader(ctx, path.Join(w.id.String(), heartbeatName), h)
+}
