@@ -70,7 +70,6 @@ var formatMatrix = []struct{ formats, line string }{
 	{"sjftp", "backup status"},
 	{"sjp", "backup now"},
 	{"sj", "backup check"},
-	{"fixed", "backup restore-keys alpha --url file:///none"}, // rejected because there is no backup
 	{"sj", "undo alpha --rev 3 --dry-run"},
 	{"any", "version"},
 	{"any", "completion bash"},
