@@ -1139,7 +1139,16 @@ type BackupStatusResponse struct {
 	Error        string `protobuf:"bytes,17,opt,name=error,proto3" json:"error,omitempty"`
 	RemovalError string `protobuf:"bytes,18,opt,name=removal_error,json=removalError,proto3" json:"removal_error,omitempty"`
 	// pinned_bytes is the disk space of compacted history that the repository does not have yet.
-	PinnedBytes   int64 `protobuf:"varint,19,opt,name=pinned_bytes,json=pinnedBytes,proto3" json:"pinned_bytes,omitempty"`
+	PinnedBytes int64 `protobuf:"varint,19,opt,name=pinned_bytes,json=pinnedBytes,proto3" json:"pinned_bytes,omitempty"`
+	// generation is the ID of the cluster's generation, or empty if the cluster has none yet.
+	Generation string `protobuf:"bytes,20,opt,name=generation,proto3" json:"generation,omitempty"`
+	// problems lists the reasons why a restore would fail or be incomplete. The backups work if and
+	// only if it is empty.
+	Problems []string `protobuf:"bytes,21,rep,name=problems,proto3" json:"problems,omitempty"`
+	// latest is the newest restore point of the generation, or empty if nothing can be restored.
+	Latest string `protobuf:"bytes,22,opt,name=latest,proto3" json:"latest,omitempty"`
+	// notes lists things that are worth knowing but are not problems.
+	Notes         []string `protobuf:"bytes,23,rep,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1305,6 +1314,34 @@ func (x *BackupStatusResponse) GetPinnedBytes() int64 {
 		return x.PinnedBytes
 	}
 	return 0
+}
+
+func (x *BackupStatusResponse) GetGeneration() string {
+	if x != nil {
+		return x.Generation
+	}
+	return ""
+}
+
+func (x *BackupStatusResponse) GetProblems() []string {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+func (x *BackupStatusResponse) GetLatest() string {
+	if x != nil {
+		return x.Latest
+	}
+	return ""
+}
+
+func (x *BackupStatusResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
 }
 
 // BackupGap is a period from which no revision can be restored.
@@ -1503,9 +1540,11 @@ func (*BackupCheckRequest) Descriptor() ([]byte, []int) {
 }
 
 type BackupCheckResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	MemberId      uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	Url           string                 `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	Url      string                 `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"`
+	// status describes the repository after all of its files were read.
+	Status        *BackupStatusResponse `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1554,6 +1593,245 @@ func (x *BackupCheckResponse) GetUrl() string {
 	return ""
 }
 
+func (x *BackupCheckResponse) GetStatus() *BackupStatusResponse {
+	if x != nil {
+		return x.Status
+	}
+	return nil
+}
+
+type BackupObjectsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// prefix selects the objects whose names start with it.
+	Prefix        string `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupObjectsRequest) Reset() {
+	*x = BackupObjectsRequest{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupObjectsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupObjectsRequest) ProtoMessage() {}
+
+func (x *BackupObjectsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupObjectsRequest.ProtoReflect.Descriptor instead.
+func (*BackupObjectsRequest) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *BackupObjectsRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+// BackupObjectsResponse is one batch of objects.
+type BackupObjectsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Objects       []*BackupObject        `protobuf:"bytes,1,rep,name=objects,proto3" json:"objects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupObjectsResponse) Reset() {
+	*x = BackupObjectsResponse{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupObjectsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupObjectsResponse) ProtoMessage() {}
+
+func (x *BackupObjectsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupObjectsResponse.ProtoReflect.Descriptor instead.
+func (*BackupObjectsResponse) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *BackupObjectsResponse) GetObjects() []*BackupObject {
+	if x != nil {
+		return x.Objects
+	}
+	return nil
+}
+
+type BackupObject struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupObject) Reset() {
+	*x = BackupObject{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupObject) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupObject) ProtoMessage() {}
+
+func (x *BackupObject) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupObject.ProtoReflect.Descriptor instead.
+func (*BackupObject) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *BackupObject) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BackupObject) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+type BackupReadRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is a name that BackupObjects returned.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupReadRequest) Reset() {
+	*x = BackupReadRequest{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupReadRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupReadRequest) ProtoMessage() {}
+
+func (x *BackupReadRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupReadRequest.ProtoReflect.Descriptor instead.
+func (*BackupReadRequest) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *BackupReadRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// BackupReadResponse is the next part of an object.
+type BackupReadResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupReadResponse) Reset() {
+	*x = BackupReadResponse{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupReadResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupReadResponse) ProtoMessage() {}
+
+func (x *BackupReadResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupReadResponse.ProtoReflect.Descriptor instead.
+func (*BackupReadResponse) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *BackupReadResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 type ScrubStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1562,7 +1840,7 @@ type ScrubStatusRequest struct {
 
 func (x *ScrubStatusRequest) Reset() {
 	*x = ScrubStatusRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1574,7 +1852,7 @@ func (x *ScrubStatusRequest) String() string {
 func (*ScrubStatusRequest) ProtoMessage() {}
 
 func (x *ScrubStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1587,7 +1865,7 @@ func (x *ScrubStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatusRequest.ProtoReflect.Descriptor instead.
 func (*ScrubStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{22}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{27}
 }
 
 type ScrubStatusResponse struct {
@@ -1614,7 +1892,7 @@ type ScrubStatusResponse struct {
 
 func (x *ScrubStatusResponse) Reset() {
 	*x = ScrubStatusResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1626,7 +1904,7 @@ func (x *ScrubStatusResponse) String() string {
 func (*ScrubStatusResponse) ProtoMessage() {}
 
 func (x *ScrubStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1639,7 +1917,7 @@ func (x *ScrubStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatusResponse.ProtoReflect.Descriptor instead.
 func (*ScrubStatusResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{23}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ScrubStatusResponse) GetMemberId() uint64 {
@@ -1720,7 +1998,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1732,7 +2010,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1745,7 +2023,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{24}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Damage) GetUnixMs() int64 {
@@ -1791,7 +2069,7 @@ type ScrubNowRequest struct {
 
 func (x *ScrubNowRequest) Reset() {
 	*x = ScrubNowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1803,7 +2081,7 @@ func (x *ScrubNowRequest) String() string {
 func (*ScrubNowRequest) ProtoMessage() {}
 
 func (x *ScrubNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1816,7 +2094,7 @@ func (x *ScrubNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNowRequest.ProtoReflect.Descriptor instead.
 func (*ScrubNowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{25}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{30}
 }
 
 type ScrubNowResponse struct {
@@ -1828,7 +2106,7 @@ type ScrubNowResponse struct {
 
 func (x *ScrubNowResponse) Reset() {
 	*x = ScrubNowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1840,7 +2118,7 @@ func (x *ScrubNowResponse) String() string {
 func (*ScrubNowResponse) ProtoMessage() {}
 
 func (x *ScrubNowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1853,7 +2131,7 @@ func (x *ScrubNowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNowResponse.ProtoReflect.Descriptor instead.
 func (*ScrubNowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{26}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ScrubNowResponse) GetMemberId() uint64 {
@@ -1871,7 +2149,7 @@ type AdmissionRequest struct {
 
 func (x *AdmissionRequest) Reset() {
 	*x = AdmissionRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +2161,7 @@ func (x *AdmissionRequest) String() string {
 func (*AdmissionRequest) ProtoMessage() {}
 
 func (x *AdmissionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +2174,7 @@ func (x *AdmissionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionRequest.ProtoReflect.Descriptor instead.
 func (*AdmissionRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{27}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{32}
 }
 
 type AdmissionResponse struct {
@@ -1923,7 +2201,7 @@ type AdmissionResponse struct {
 
 func (x *AdmissionResponse) Reset() {
 	*x = AdmissionResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +2213,7 @@ func (x *AdmissionResponse) String() string {
 func (*AdmissionResponse) ProtoMessage() {}
 
 func (x *AdmissionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +2226,7 @@ func (x *AdmissionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionResponse.ProtoReflect.Descriptor instead.
 func (*AdmissionResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{28}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AdmissionResponse) GetMemberId() uint64 {
@@ -2035,7 +2313,7 @@ type AdmissionLane struct {
 
 func (x *AdmissionLane) Reset() {
 	*x = AdmissionLane{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2047,7 +2325,7 @@ func (x *AdmissionLane) String() string {
 func (*AdmissionLane) ProtoMessage() {}
 
 func (x *AdmissionLane) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2060,7 +2338,7 @@ func (x *AdmissionLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionLane.ProtoReflect.Descriptor instead.
 func (*AdmissionLane) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{29}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AdmissionLane) GetName() string {
@@ -2112,7 +2390,7 @@ type AdmissionClient struct {
 
 func (x *AdmissionClient) Reset() {
 	*x = AdmissionClient{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2124,7 +2402,7 @@ func (x *AdmissionClient) String() string {
 func (*AdmissionClient) ProtoMessage() {}
 
 func (x *AdmissionClient) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2137,7 +2415,7 @@ func (x *AdmissionClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionClient.ProtoReflect.Descriptor instead.
 func (*AdmissionClient) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{30}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AdmissionClient) GetName() string {
@@ -2206,7 +2484,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2218,7 +2496,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2231,7 +2509,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{31}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Refusal) GetUnixMs() int64 {
@@ -2298,7 +2576,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2310,7 +2588,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2323,7 +2601,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{32}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Limit) GetName() string {
@@ -2419,7 +2697,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2431,7 +2709,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2444,7 +2722,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{33}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *UsageRequest) GetPrefix() []byte {
@@ -2521,7 +2799,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2533,7 +2811,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2546,7 +2824,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{34}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *UsageResponse) GetMemberId() uint64 {
@@ -2657,7 +2935,7 @@ type UsageGroup struct {
 
 func (x *UsageGroup) Reset() {
 	*x = UsageGroup{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2669,7 +2947,7 @@ func (x *UsageGroup) String() string {
 func (*UsageGroup) ProtoMessage() {}
 
 func (x *UsageGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2682,7 +2960,7 @@ func (x *UsageGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageGroup.ProtoReflect.Descriptor instead.
 func (*UsageGroup) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{35}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *UsageGroup) GetName() string {
@@ -2745,7 +3023,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2757,7 +3035,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2770,7 +3048,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{36}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TopRequest) GetLimit() int32 {
@@ -2802,7 +3080,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2814,7 +3092,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2827,7 +3105,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{37}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TopResponse) GetMemberId() uint64 {
@@ -2934,7 +3212,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2946,7 +3224,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2959,7 +3237,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{38}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Work) GetName() string {
@@ -3105,7 +3383,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3117,7 +3395,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3130,7 +3408,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{39}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SlowRequest) GetLimit() int32 {
@@ -3152,7 +3430,7 @@ type SlowResponse struct {
 
 func (x *SlowResponse) Reset() {
 	*x = SlowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3164,7 +3442,7 @@ func (x *SlowResponse) String() string {
 func (*SlowResponse) ProtoMessage() {}
 
 func (x *SlowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3177,7 +3455,7 @@ func (x *SlowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowResponse.ProtoReflect.Descriptor instead.
 func (*SlowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{40}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SlowResponse) GetMemberId() uint64 {
@@ -3230,7 +3508,7 @@ type SlowCall struct {
 
 func (x *SlowCall) Reset() {
 	*x = SlowCall{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3242,7 +3520,7 @@ func (x *SlowCall) String() string {
 func (*SlowCall) ProtoMessage() {}
 
 func (x *SlowCall) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3255,7 +3533,7 @@ func (x *SlowCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowCall.ProtoReflect.Descriptor instead.
 func (*SlowCall) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{41}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SlowCall) GetUnixMs() int64 {
@@ -3427,7 +3705,7 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\x13ConsoleCodeResponse\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04urls\x18\x02 \x03(\tR\x04urls\"\x15\n" +
-	"\x13BackupStatusRequest\"\x8d\x05\n" +
+	"\x13BackupStatusRequest\"\xf7\x05\n" +
 	"\x14BackupStatusResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x17\n" +
 	"\aon_duty\x18\x02 \x01(\bR\x06onDuty\x12\x10\n" +
@@ -3452,7 +3730,13 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\x14next_removal_unix_ms\x18\x10 \x01(\x03R\x11nextRemovalUnixMs\x12\x14\n" +
 	"\x05error\x18\x11 \x01(\tR\x05error\x12#\n" +
 	"\rremoval_error\x18\x12 \x01(\tR\fremovalError\x12!\n" +
-	"\fpinned_bytes\x18\x13 \x01(\x03R\vpinnedBytes\"K\n" +
+	"\fpinned_bytes\x18\x13 \x01(\x03R\vpinnedBytes\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x14 \x01(\tR\n" +
+	"generation\x12\x1a\n" +
+	"\bproblems\x18\x15 \x03(\tR\bproblems\x12\x16\n" +
+	"\x06latest\x18\x16 \x01(\tR\x06latest\x12\x14\n" +
+	"\x05notes\x18\x17 \x03(\tR\x05notes\"K\n" +
 	"\tBackupGap\x12 \n" +
 	"\ffrom_unix_ms\x18\x01 \x01(\x03R\n" +
 	"fromUnixMs\x12\x1c\n" +
@@ -3464,10 +3748,22 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\x14\n" +
-	"\x12BackupCheckRequest\"D\n" +
+	"\x12BackupCheckRequest\"~\n" +
 	"\x13BackupCheckResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x10\n" +
-	"\x03url\x18\x02 \x01(\tR\x03url\"\x14\n" +
+	"\x03url\x18\x02 \x01(\tR\x03url\x128\n" +
+	"\x06status\x18\x03 \x01(\v2 .keelson.v1.BackupStatusResponseR\x06status\".\n" +
+	"\x14BackupObjectsRequest\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\tR\x06prefix\"K\n" +
+	"\x15BackupObjectsResponse\x122\n" +
+	"\aobjects\x18\x01 \x03(\v2\x18.keelson.v1.BackupObjectR\aobjects\"8\n" +
+	"\fBackupObject\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"'\n" +
+	"\x11BackupReadRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"(\n" +
+	"\x12BackupReadResponse\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\x14\n" +
 	"\x12ScrubStatusRequest\"\xc1\x02\n" +
 	"\x13ScrubStatusResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12(\n" +
@@ -3633,7 +3929,8 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"applyingUs\x12\x1d\n" +
 	"\n" +
 	"reading_us\x18\v \x01(\x03R\treadingUs\x12\x12\n" +
-	"\x04keys\x18\f \x01(\x03R\x04keys2\xf7\b\n" +
+	"\x04keys\x18\f \x01(\x03R\x04keys2\xa2\n" +
+	"\n" +
 	"\n" +
 	"Operations\x12_\n" +
 	"\x10EncryptionStatus\x12#.keelson.v1.EncryptionStatusRequest\x1a$.keelson.v1.EncryptionStatusResponse\"\x00\x12M\n" +
@@ -3646,7 +3943,10 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\vConsoleCode\x12\x1e.keelson.v1.ConsoleCodeRequest\x1a\x1f.keelson.v1.ConsoleCodeResponse\"\x00\x12S\n" +
 	"\fBackupStatus\x12\x1f.keelson.v1.BackupStatusRequest\x1a .keelson.v1.BackupStatusResponse\"\x00\x12J\n" +
 	"\tBackupNow\x12\x1c.keelson.v1.BackupNowRequest\x1a\x1d.keelson.v1.BackupNowResponse\"\x00\x12P\n" +
-	"\vBackupCheck\x12\x1e.keelson.v1.BackupCheckRequest\x1a\x1f.keelson.v1.BackupCheckResponse\"\x00\x12P\n" +
+	"\vBackupCheck\x12\x1e.keelson.v1.BackupCheckRequest\x1a\x1f.keelson.v1.BackupCheckResponse\"\x00\x12X\n" +
+	"\rBackupObjects\x12 .keelson.v1.BackupObjectsRequest\x1a!.keelson.v1.BackupObjectsResponse\"\x000\x01\x12O\n" +
+	"\n" +
+	"BackupRead\x12\x1d.keelson.v1.BackupReadRequest\x1a\x1e.keelson.v1.BackupReadResponse\"\x000\x01\x12P\n" +
 	"\vScrubStatus\x12\x1e.keelson.v1.ScrubStatusRequest\x1a\x1f.keelson.v1.ScrubStatusResponse\"\x00\x12G\n" +
 	"\bScrubNow\x12\x1b.keelson.v1.ScrubNowRequest\x1a\x1c.keelson.v1.ScrubNowResponse\"\x00\x12J\n" +
 	"\tAdmission\x12\x1c.keelson.v1.AdmissionRequest\x1a\x1d.keelson.v1.AdmissionResponse\"\x00\x12>\n" +
@@ -3667,7 +3967,7 @@ func file_api_keelson_v1_operations_proto_rawDescGZIP() []byte {
 }
 
 var file_api_keelson_v1_operations_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_api_keelson_v1_operations_proto_goTypes = []any{
 	(EncryptionStatusResponse_State)(0), // 0: keelson.v1.EncryptionStatusResponse.State
 	(Event_Kind)(0),                     // 1: keelson.v1.Event.Kind
@@ -3693,26 +3993,31 @@ var file_api_keelson_v1_operations_proto_goTypes = []any{
 	(*BackupNowResponse)(nil),           // 21: keelson.v1.BackupNowResponse
 	(*BackupCheckRequest)(nil),          // 22: keelson.v1.BackupCheckRequest
 	(*BackupCheckResponse)(nil),         // 23: keelson.v1.BackupCheckResponse
-	(*ScrubStatusRequest)(nil),          // 24: keelson.v1.ScrubStatusRequest
-	(*ScrubStatusResponse)(nil),         // 25: keelson.v1.ScrubStatusResponse
-	(*Damage)(nil),                      // 26: keelson.v1.Damage
-	(*ScrubNowRequest)(nil),             // 27: keelson.v1.ScrubNowRequest
-	(*ScrubNowResponse)(nil),            // 28: keelson.v1.ScrubNowResponse
-	(*AdmissionRequest)(nil),            // 29: keelson.v1.AdmissionRequest
-	(*AdmissionResponse)(nil),           // 30: keelson.v1.AdmissionResponse
-	(*AdmissionLane)(nil),               // 31: keelson.v1.AdmissionLane
-	(*AdmissionClient)(nil),             // 32: keelson.v1.AdmissionClient
-	(*Refusal)(nil),                     // 33: keelson.v1.Refusal
-	(*Limit)(nil),                       // 34: keelson.v1.Limit
-	(*UsageRequest)(nil),                // 35: keelson.v1.UsageRequest
-	(*UsageResponse)(nil),               // 36: keelson.v1.UsageResponse
-	(*UsageGroup)(nil),                  // 37: keelson.v1.UsageGroup
-	(*TopRequest)(nil),                  // 38: keelson.v1.TopRequest
-	(*TopResponse)(nil),                 // 39: keelson.v1.TopResponse
-	(*Work)(nil),                        // 40: keelson.v1.Work
-	(*SlowRequest)(nil),                 // 41: keelson.v1.SlowRequest
-	(*SlowResponse)(nil),                // 42: keelson.v1.SlowResponse
-	(*SlowCall)(nil),                    // 43: keelson.v1.SlowCall
+	(*BackupObjectsRequest)(nil),        // 24: keelson.v1.BackupObjectsRequest
+	(*BackupObjectsResponse)(nil),       // 25: keelson.v1.BackupObjectsResponse
+	(*BackupObject)(nil),                // 26: keelson.v1.BackupObject
+	(*BackupReadRequest)(nil),           // 27: keelson.v1.BackupReadRequest
+	(*BackupReadResponse)(nil),          // 28: keelson.v1.BackupReadResponse
+	(*ScrubStatusRequest)(nil),          // 29: keelson.v1.ScrubStatusRequest
+	(*ScrubStatusResponse)(nil),         // 30: keelson.v1.ScrubStatusResponse
+	(*Damage)(nil),                      // 31: keelson.v1.Damage
+	(*ScrubNowRequest)(nil),             // 32: keelson.v1.ScrubNowRequest
+	(*ScrubNowResponse)(nil),            // 33: keelson.v1.ScrubNowResponse
+	(*AdmissionRequest)(nil),            // 34: keelson.v1.AdmissionRequest
+	(*AdmissionResponse)(nil),           // 35: keelson.v1.AdmissionResponse
+	(*AdmissionLane)(nil),               // 36: keelson.v1.AdmissionLane
+	(*AdmissionClient)(nil),             // 37: keelson.v1.AdmissionClient
+	(*Refusal)(nil),                     // 38: keelson.v1.Refusal
+	(*Limit)(nil),                       // 39: keelson.v1.Limit
+	(*UsageRequest)(nil),                // 40: keelson.v1.UsageRequest
+	(*UsageResponse)(nil),               // 41: keelson.v1.UsageResponse
+	(*UsageGroup)(nil),                  // 42: keelson.v1.UsageGroup
+	(*TopRequest)(nil),                  // 43: keelson.v1.TopRequest
+	(*TopResponse)(nil),                 // 44: keelson.v1.TopResponse
+	(*Work)(nil),                        // 45: keelson.v1.Work
+	(*SlowRequest)(nil),                 // 46: keelson.v1.SlowRequest
+	(*SlowResponse)(nil),                // 47: keelson.v1.SlowResponse
+	(*SlowCall)(nil),                    // 48: keelson.v1.SlowCall
 }
 var file_api_keelson_v1_operations_proto_depIdxs = []int32{
 	0,  // 0: keelson.v1.EncryptionStatusResponse.state:type_name -> keelson.v1.EncryptionStatusResponse.State
@@ -3721,53 +4026,59 @@ var file_api_keelson_v1_operations_proto_depIdxs = []int32{
 	14, // 3: keelson.v1.SeriesResponse.events:type_name -> keelson.v1.Event
 	1,  // 4: keelson.v1.Event.kind:type_name -> keelson.v1.Event.Kind
 	19, // 5: keelson.v1.BackupStatusResponse.gaps:type_name -> keelson.v1.BackupGap
-	26, // 6: keelson.v1.ScrubStatusResponse.damage:type_name -> keelson.v1.Damage
-	31, // 7: keelson.v1.AdmissionResponse.lanes:type_name -> keelson.v1.AdmissionLane
-	32, // 8: keelson.v1.AdmissionResponse.clients:type_name -> keelson.v1.AdmissionClient
-	34, // 9: keelson.v1.AdmissionResponse.limits:type_name -> keelson.v1.Limit
-	33, // 10: keelson.v1.AdmissionClient.refusals:type_name -> keelson.v1.Refusal
-	37, // 11: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
-	37, // 12: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
-	40, // 13: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
-	40, // 14: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
-	40, // 15: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
-	40, // 16: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
-	43, // 17: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
-	2,  // 18: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
-	4,  // 19: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
-	6,  // 20: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
-	8,  // 21: keelson.v1.Operations.History:input_type -> keelson.v1.HistoryRequest
-	11, // 22: keelson.v1.Operations.Series:input_type -> keelson.v1.SeriesRequest
-	15, // 23: keelson.v1.Operations.ConsoleCode:input_type -> keelson.v1.ConsoleCodeRequest
-	17, // 24: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
-	20, // 25: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
-	22, // 26: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
-	24, // 27: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
-	27, // 28: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
-	29, // 29: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
-	35, // 30: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
-	38, // 31: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
-	41, // 32: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
-	3,  // 33: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
-	5,  // 34: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
-	7,  // 35: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
-	9,  // 36: keelson.v1.Operations.History:output_type -> keelson.v1.HistoryResponse
-	12, // 37: keelson.v1.Operations.Series:output_type -> keelson.v1.SeriesResponse
-	16, // 38: keelson.v1.Operations.ConsoleCode:output_type -> keelson.v1.ConsoleCodeResponse
-	18, // 39: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
-	21, // 40: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
-	23, // 41: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
-	25, // 42: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
-	28, // 43: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
-	30, // 44: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
-	36, // 45: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
-	39, // 46: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
-	42, // 47: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
-	33, // [33:48] is the sub-list for method output_type
-	18, // [18:33] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	18, // 6: keelson.v1.BackupCheckResponse.status:type_name -> keelson.v1.BackupStatusResponse
+	26, // 7: keelson.v1.BackupObjectsResponse.objects:type_name -> keelson.v1.BackupObject
+	31, // 8: keelson.v1.ScrubStatusResponse.damage:type_name -> keelson.v1.Damage
+	36, // 9: keelson.v1.AdmissionResponse.lanes:type_name -> keelson.v1.AdmissionLane
+	37, // 10: keelson.v1.AdmissionResponse.clients:type_name -> keelson.v1.AdmissionClient
+	39, // 11: keelson.v1.AdmissionResponse.limits:type_name -> keelson.v1.Limit
+	38, // 12: keelson.v1.AdmissionClient.refusals:type_name -> keelson.v1.Refusal
+	42, // 13: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
+	42, // 14: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
+	45, // 15: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
+	45, // 16: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
+	45, // 17: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
+	45, // 18: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
+	48, // 19: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
+	2,  // 20: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
+	4,  // 21: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
+	6,  // 22: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
+	8,  // 23: keelson.v1.Operations.History:input_type -> keelson.v1.HistoryRequest
+	11, // 24: keelson.v1.Operations.Series:input_type -> keelson.v1.SeriesRequest
+	15, // 25: keelson.v1.Operations.ConsoleCode:input_type -> keelson.v1.ConsoleCodeRequest
+	17, // 26: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
+	20, // 27: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
+	22, // 28: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
+	24, // 29: keelson.v1.Operations.BackupObjects:input_type -> keelson.v1.BackupObjectsRequest
+	27, // 30: keelson.v1.Operations.BackupRead:input_type -> keelson.v1.BackupReadRequest
+	29, // 31: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
+	32, // 32: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
+	34, // 33: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
+	40, // 34: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
+	43, // 35: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
+	46, // 36: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
+	3,  // 37: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
+	5,  // 38: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
+	7,  // 39: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
+	9,  // 40: keelson.v1.Operations.History:output_type -> keelson.v1.HistoryResponse
+	12, // 41: keelson.v1.Operations.Series:output_type -> keelson.v1.SeriesResponse
+	16, // 42: keelson.v1.Operations.ConsoleCode:output_type -> keelson.v1.ConsoleCodeResponse
+	18, // 43: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
+	21, // 44: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
+	23, // 45: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
+	25, // 46: keelson.v1.Operations.BackupObjects:output_type -> keelson.v1.BackupObjectsResponse
+	28, // 47: keelson.v1.Operations.BackupRead:output_type -> keelson.v1.BackupReadResponse
+	30, // 48: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
+	33, // 49: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
+	35, // 50: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
+	41, // 51: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
+	44, // 52: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
+	47, // 53: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
+	37, // [37:54] is the sub-list for method output_type
+	20, // [20:37] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_api_keelson_v1_operations_proto_init() }
@@ -3781,7 +4092,7 @@ func file_api_keelson_v1_operations_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_keelson_v1_operations_proto_rawDesc), len(file_api_keelson_v1_operations_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   42,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -31,6 +31,8 @@ const (
 	Operations_BackupStatus_FullMethodName     = "/keelson.v1.Operations/BackupStatus"
 	Operations_BackupNow_FullMethodName        = "/keelson.v1.Operations/BackupNow"
 	Operations_BackupCheck_FullMethodName      = "/keelson.v1.Operations/BackupCheck"
+	Operations_BackupObjects_FullMethodName    = "/keelson.v1.Operations/BackupObjects"
+	Operations_BackupRead_FullMethodName       = "/keelson.v1.Operations/BackupRead"
 	Operations_ScrubStatus_FullMethodName      = "/keelson.v1.Operations/ScrubStatus"
 	Operations_ScrubNow_FullMethodName         = "/keelson.v1.Operations/ScrubNow"
 	Operations_Admission_FullMethodName        = "/keelson.v1.Operations/Admission"
@@ -71,8 +73,14 @@ type OperationsClient interface {
 	// BackupNow makes a full backup. It must be sent to the member that makes the backups.
 	BackupNow(ctx context.Context, in *BackupNowRequest, opts ...grpc.CallOption) (*BackupNowResponse, error)
 	// BackupCheck writes, reads, lists and deletes a small object in the repository. If a permission
-	// is missing, the error names it.
+	// is missing, the error names it. It then reads and verifies every file of the current generation.
 	BackupCheck(ctx context.Context, in *BackupCheckRequest, opts ...grpc.CallOption) (*BackupCheckResponse, error)
+	// BackupObjects lists the objects in the repository. Together with BackupRead, it lets a client
+	// verify and decrypt backups without credentials for the store.
+	BackupObjects(ctx context.Context, in *BackupObjectsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupObjectsResponse], error)
+	// BackupRead returns an object as it is stored. It fails with NotFound if there is no such object.
+	// A member serves only a few of these streams at a time; further calls wait.
+	BackupRead(ctx context.Context, in *BackupReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupReadResponse], error)
 	// ScrubStatus reports when the member's files were last verified and what damage was found.
 	ScrubStatus(ctx context.Context, in *ScrubStatusRequest, opts ...grpc.CallOption) (*ScrubStatusResponse, error)
 	// ScrubNow starts verifying all files in the background, unless a scrub is already running.
@@ -186,6 +194,44 @@ func (c *operationsClient) BackupCheck(ctx context.Context, in *BackupCheckReque
 	return out, nil
 }
 
+func (c *operationsClient) BackupObjects(ctx context.Context, in *BackupObjectsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupObjectsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Operations_ServiceDesc.Streams[0], Operations_BackupObjects_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[BackupObjectsRequest, BackupObjectsResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operations_BackupObjectsClient = grpc.ServerStreamingClient[BackupObjectsResponse]
+
+func (c *operationsClient) BackupRead(ctx context.Context, in *BackupReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupReadResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Operations_ServiceDesc.Streams[1], Operations_BackupRead_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[BackupReadRequest, BackupReadResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operations_BackupReadClient = grpc.ServerStreamingClient[BackupReadResponse]
+
 func (c *operationsClient) ScrubStatus(ctx context.Context, in *ScrubStatusRequest, opts ...grpc.CallOption) (*ScrubStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ScrubStatusResponse)
@@ -278,8 +324,14 @@ type OperationsServer interface {
 	// BackupNow makes a full backup. It must be sent to the member that makes the backups.
 	BackupNow(context.Context, *BackupNowRequest) (*BackupNowResponse, error)
 	// BackupCheck writes, reads, lists and deletes a small object in the repository. If a permission
-	// is missing, the error names it.
+	// is missing, the error names it. It then reads and verifies every file of the current generation.
 	BackupCheck(context.Context, *BackupCheckRequest) (*BackupCheckResponse, error)
+	// BackupObjects lists the objects in the repository. Together with BackupRead, it lets a client
+	// verify and decrypt backups without credentials for the store.
+	BackupObjects(*BackupObjectsRequest, grpc.ServerStreamingServer[BackupObjectsResponse]) error
+	// BackupRead returns an object as it is stored. It fails with NotFound if there is no such object.
+	// A member serves only a few of these streams at a time; further calls wait.
+	BackupRead(*BackupReadRequest, grpc.ServerStreamingServer[BackupReadResponse]) error
 	// ScrubStatus reports when the member's files were last verified and what damage was found.
 	ScrubStatus(context.Context, *ScrubStatusRequest) (*ScrubStatusResponse, error)
 	// ScrubNow starts verifying all files in the background, unless a scrub is already running.
@@ -329,6 +381,12 @@ func (UnimplementedOperationsServer) BackupNow(context.Context, *BackupNowReques
 }
 func (UnimplementedOperationsServer) BackupCheck(context.Context, *BackupCheckRequest) (*BackupCheckResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BackupCheck not implemented")
+}
+func (UnimplementedOperationsServer) BackupObjects(*BackupObjectsRequest, grpc.ServerStreamingServer[BackupObjectsResponse]) error {
+	return status.Error(codes.Unimplemented, "method BackupObjects not implemented")
+}
+func (UnimplementedOperationsServer) BackupRead(*BackupReadRequest, grpc.ServerStreamingServer[BackupReadResponse]) error {
+	return status.Error(codes.Unimplemented, "method BackupRead not implemented")
 }
 func (UnimplementedOperationsServer) ScrubStatus(context.Context, *ScrubStatusRequest) (*ScrubStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ScrubStatus not implemented")
@@ -531,6 +589,28 @@ func _Operations_BackupCheck_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Operations_BackupObjects_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(BackupObjectsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(OperationsServer).BackupObjects(m, &grpc.GenericServerStream[BackupObjectsRequest, BackupObjectsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operations_BackupObjectsServer = grpc.ServerStreamingServer[BackupObjectsResponse]
+
+func _Operations_BackupRead_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(BackupReadRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(OperationsServer).BackupRead(m, &grpc.GenericServerStream[BackupReadRequest, BackupReadResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operations_BackupReadServer = grpc.ServerStreamingServer[BackupReadResponse]
+
 func _Operations_ScrubStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ScrubStatusRequest)
 	if err := dec(in); err != nil {
@@ -707,6 +787,17 @@ var Operations_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Operations_Slow_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "BackupObjects",
+			Handler:       _Operations_BackupObjects_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "BackupRead",
+			Handler:       _Operations_BackupRead_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "api/keelson/v1/operations.proto",
 }
