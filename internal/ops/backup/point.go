@@ -127,3 +127,20 @@ func (c *Catalog) StartRevision(now time.Time) int64 {
 	}
 	return start
 }
+
+// Latest returns the restore point that "latest" stands for, or the reason why there is none. Unlike Resolve, it
+// also answers if the signatures have not been checked, so the result is only for display.
+func (c *Catalog) Latest() (Point, error) {
+	g, err := c.choose(Selector{})
+	if err != nil {
+		return Point{}, err
+	}
+	last, ok := g.LastChain()
+	if !ok {
+		return Point{}, fmt.Errorf("generation %s has no usable base", g.ID)
+	}
+	if err := g.checkEnd(); err != nil {
+		return Point{}, err
+	}
+	return g.PointAt(last.End), nil
+}
