@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"bytes"
+	"errors"
 	"io"
 	"os"
 	"os/exec"
@@ -18,6 +20,7 @@ import (
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs"
 	"keelson/internal/ops/backup"
+	"keelson/internal/testing/backuptest"
 )
 
 // unpack decompresses like `zstd -d`. It uses the tool if that is installed.
@@ -45,10 +48,20 @@ func TestWithoutKeelson(t *testing.T) {
 		backup.Outside{FS: vfs.OS{}, Clock: clock.Real{}},
 	)
 	must(t, err)
-	r, ids := newRepository(t, s)
-	m := back(t, r, content(t, 200, 1000), 201, 201)
+	memberText, restoreText, err := backup.GenerateKeys(nil)
+	must(t, err)
+	keyFile := filepath.Join(dir, "member.key")
+	must(t, errors.Join(os.WriteFile(keyFile, memberText, 0o600), os.Mkdir(filepath.Join(dir, "repository"), 0o700)))
+	key, err := backup.ReadMemberKey(vfs.OS{}, filepath.ToSlash(keyFile))
+	must(t, err)
+	c := backuptest.NewCluster(t, 1).Connect(backup.NewRepository(s, key))
+	c.Write(200)
+	c.Compact(100)
+	m := c.Base()
 
-	sealed, err := os.Open(filepath.Join(dir, "repository", m.Base, "base.db.zst.age"))
+	ids, err := age.ParseIdentities(bytes.NewReader(restoreText))
+	must(t, err)
+	sealed, err := os.Open(filepath.Join(dir, "repository", m.Name, "snapshot.db.zst.age"))
 	must(t, err)
 	defer sealed.Close()
 	text, err := age.Decrypt(sealed, ids...)
@@ -71,6 +84,6 @@ func TestWithoutKeelson(t *testing.T) {
 	h, _, err := mvcc.NewHashStorage(zap.NewNop(), store).HashByRev(0)
 	must(t, err)
 	if h.Revision != 201 || h.Hash != m.HashKV {
-		t.Errorf("etcd has revision %d and HashKV %d, the manifest says %d and %d", h.Revision, h.Hash, m.Revision, m.HashKV)
+		t.Errorf("etcd has revision %d and HashKV %d, want 201 and %d", h.Revision, h.Hash, m.HashKV)
 	}
 }

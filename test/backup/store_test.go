@@ -1,11 +1,9 @@
 package backup
 
 import (
-	"bytes"
 	"encoding/pem"
 	"errors"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -15,18 +13,13 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
-	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/base"
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs"
 	"keelson/internal/ops/backup"
-	"keelson/internal/storage/etcddb"
-	"keelson/internal/storage/revlog"
+	"keelson/internal/testing/backuptest"
 )
 
 // bucket is an in-memory S3 server with a bucket named "backups".
@@ -99,89 +92,6 @@ func (b *brokenBody) Write(p []byte) (int, error) {
 	return b.ResponseWriter.Write(p)
 }
 
-// content returns records of random bytes, which do not compress.
-func content(t *testing.T, records, valueBytes int) *etcddb.Content {
-	rng := rand.NewChaCha8([32]byte{1})
-	var all [][]byte
-	for i := range records {
-		kv := &mvccpb.KeyValue{
-			Key: []byte{'k', byte(i >> 8), byte(i)}, Value: make([]byte, valueBytes),
-			CreateRevision: int64(i + 2), ModRevision: int64(i + 2), Version: 1,
-		}
-		_, _ = rng.Read(kv.Value)
-		b, err := proto.Marshal(kv)
-		must(t, err)
-		all = append(all, b)
-	}
-	return &etcddb.Content{
-		Applied:        9,
-		AppliedTerm:    2,
-		ConfState:      []byte(`{"voters":[1]}`),
-		CompactRev:     -1,
-		StorageVersion: "3.7.0",
-		ClusterVersion: "3.7.0",
-		Members:        []etcddb.Member{{ID: 1, JSON: []byte(`{"id":1,"peerURLs":["http://localhost:2380"],"name":"m1"}`)}},
-		Records: func(yield func(base.Revision, bool, []byte) bool) error {
-			for i, b := range all {
-				if !yield(base.Revision{Main: int64(i + 2)}, false, b) {
-					break
-				}
-			}
-			return nil
-		},
-	}
-}
-
-// begin is the time of revision 0. The revision advances by one every second.
-var begin = time.Date(2026, 12, 18, 2, 0, 0, 0, time.UTC)
-
-// back writes a base backup that covers the revisions through upTo, followed by log files of 10 revisions
-// each, ending at the given last revision.
-func back(t *testing.T, r *backup.Repository, c *etcddb.Content, upTo, last int64) backup.Manifest {
-	t.Helper()
-	must(t, r.Claim(t.Context()))
-	first := *c
-	first.Records = func(yield func(base.Revision, bool, []byte) bool) error {
-		return c.Records(func(rev base.Revision, tombstone bool, payload []byte) bool {
-			return rev.Main <= upTo && yield(rev, tombstone, payload)
-		})
-	}
-	m, err := r.WriteBase(
-		t.Context(),
-		backup.BaseInfo{Member: 1, Revision: upTo, CompactRevision: -1, Time: begin.Add(time.Duration(upTo) * time.Second)},
-		func(w io.Writer) error {
-			p, err := etcddb.NewPlan(t.Context(), &first)
-			if err != nil {
-				return err
-			}
-			return p.Write(t.Context(), w)
-		},
-	)
-	must(t, err)
-	must(t, r.WriteManifest(t.Context(), m))
-	for from := upTo + 1; from <= last; from += 10 {
-		f := backup.LogFile{Base: m.Base, From: from, To: from + 9, Time: begin.Add(time.Duration(from+9) * time.Second)}
-		_, err := r.WriteLog(t.Context(), f, func(w *backup.LogWriter) error {
-			var failed error
-			err := c.Records(func(rev base.Revision, _ bool, payload []byte) bool {
-				if rev.Main >= f.From && rev.Main <= f.To {
-					failed = w.Record(&revlog.Record{Meta: revlog.Meta{Rev: rev, Create: rev.Main, Version: 1}, KV: payload})
-				}
-				return failed == nil
-			})
-			return errors.Join(err, failed)
-		})
-		must(t, err)
-	}
-	return m
-}
-
-func newRepository(t *testing.T, s backup.Store) (*backup.Repository, []age.Identity) {
-	id, err := age.GenerateX25519Identity()
-	must(t, err)
-	return &backup.Repository{Store: s, Cluster: 0xabc, Recipients: backup.Recipients{id.Recipient()}}, []age.Identity{id}
-}
-
 // TestS3 writes a multipart base backup and log files, and then restores them. The server rejects every
 // third request as too busy, and breaks connections.
 func TestS3(t *testing.T) {
@@ -192,46 +102,36 @@ func TestS3(t *testing.T) {
 		if n%3 == 0 {
 			return reject(w, http.StatusServiceUnavailable, "SlowDown")
 		}
-		if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "base.db") && n%2 == 0 {
+		if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "snapshot.db") && n%2 == 0 {
 			return &brokenBody{w, 5 << 20}
 		}
 		return w
 	})
-	r, ids := newRepository(t, s)
-	c := content(t, 330, 100_000)
-	m := back(t, r, c, 301, 331)
-	if m.StoredBytes < 28<<20 {
-		t.Errorf("StoredBytes of the base = %d, want at least 28 MiB", m.StoredBytes)
+	member, restore := backuptest.Keys(t)
+	c := backuptest.NewCluster(t, 1).Connect(backup.NewRepository(s, member))
+	c.ValueBytes = 100_000
+	c.Write(200)
+	if base := c.Base(); base.StoredBytes < 20<<20 {
+		t.Errorf("StoredBytes of the base = %d, want at least 20 MiB", base.StoredBytes)
 	}
-	reader, err := backup.NewReader(t.Context(), s, ids)
-	must(t, err)
-	if n, err := r.Merge(t.Context(), reader.Catalog, begin.Add(3*time.Hour)); n != 3 || err != nil {
-		t.Errorf("%d log files were merged, %v", n, err)
+	for range 3 {
+		c.Write(10)
+		c.Log()
 	}
-	reader, err = backup.NewReader(t.Context(), s, ids)
-	must(t, err)
-	state, err := reader.Open(t.Context(), reader.Latest(), vfs.OS{}, t.TempDir()+"/s")
-	must(t, err)
-	var got, want bytes.Buffer
-	must(t, state.WriteSnapshot(t.Context(), &got))
-	p, err := etcddb.NewPlan(t.Context(), c)
-	must(t, err)
-	must(t, p.Write(t.Context(), &want))
-	if !bytes.HasPrefix(got.Bytes(), want.Bytes()) {
-		t.Errorf("the %d restored bytes do not start with the %d original bytes", got.Len(), want.Len())
+	c.Now = c.Now.Add(3 * time.Hour)
+	c.Write(1)
+	c.Log()
+	if n, err := c.Writer.Merge(t.Context()); n != 3 || err != nil {
+		t.Errorf("Merge() = %d, %v; want 3 log files", n, err)
 	}
-	must(t, state.Close())
-	other := backup.Repository{Store: s, Cluster: 0xdef}
-	if err := other.Claim(t.Context()); err == nil || !strings.Contains(err.Error(), "belongs to cluster abc") {
-		t.Errorf("Claim() by another cluster = %v, want \"belongs to cluster abc\"", err)
-	}
+	must(t, c.Check(t.Context(), backup.NewRepository(s, restore), c.Point()))
 }
 
-// TestPermissions checks that Repository.Check names the missing permission.
+// TestPermissions checks that Repository.CheckAccess names the missing permission.
 func TestPermissions(t *testing.T) {
 	b, s := newBucket(t)
-	r := &backup.Repository{Store: s, Cluster: 1}
-	must(t, r.Check(t.Context()))
+	r := backup.NewRepository(s, nil)
+	must(t, r.CheckAccess(t.Context(), 1))
 	for permission, denied := range map[string]func(*http.Request) bool{
 		"s3:PutObject":    func(r *http.Request) bool { return r.Method == http.MethodPut },
 		"s3:GetObject":    func(r *http.Request) bool { return r.Method == http.MethodGet && !r.URL.Query().Has("list-type") },
@@ -245,8 +145,8 @@ func TestPermissions(t *testing.T) {
 			return w
 		})
 		var missing *backup.PermissionError
-		if err := r.Check(t.Context()); !errors.As(err, &missing) || missing.Permission != permission {
-			t.Errorf("Check() without %s = %v, want an error naming that permission", permission, err)
+		if err := r.CheckAccess(t.Context(), 1); !errors.As(err, &missing) || missing.Permission != permission {
+			t.Errorf("CheckAccess() without %s = %v, want an error naming that permission", permission, err)
 		}
 	}
 }

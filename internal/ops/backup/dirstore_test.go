@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"errors"
+	"io/fs"
 	"net/url"
 	"strings"
 	"testing"
@@ -43,5 +45,30 @@ func TestDeleteAfterKill(t *testing.T) {
 		if names, _ := disk.Crash(memfs.CrashRandom, seed).List("/b/log"); err != nil || len(names) == 0 {
 			t.Fatalf("seed %d: objects %v, error %v", seed, names, err)
 		}
+	}
+}
+
+// TestMissingDirectory checks that a store whose directory is missing fails, and does not create the directory.
+func TestMissingDirectory(t *testing.T) {
+	disk := memfs.NewMem()
+	s, err := OpenStore("file:///mnt/backups", Outside{FS: disk, Clock: clock.Real{}})
+	must(t, err)
+	_, put := s.Put(t.Context(), "a", strings.NewReader("x"))
+	_, get := s.Get(t.Context(), "a")
+	_, list := s.List(t.Context(), "")
+	for call, err := range map[string]error{"Put": put, "Get": get, "List": list} {
+		if err == nil || errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s returned %v, want an error other than that of a missing object", call, err)
+		}
+	}
+	if _, err := disk.Stat("/mnt"); err == nil {
+		t.Error("the store created its directory")
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
 	}
 }

@@ -28,6 +28,10 @@ func (r *Repository) Resolve(ctx context.Context, c *Catalog, s Selector, now ti
 	if len(c.Generations) == 0 {
 		return Resolution{}, fmt.Errorf("%s has no backups", r)
 	}
+	// Without the key, a forged generation in plaintext could pose as the successor of the encrypted ones.
+	if s.Generation == "" && s.Within == 0 && slices.ContainsFunc(c.Generations, isUnverified) {
+		return Resolution{}, ErrKeyNeeded
+	}
 	g, err := c.choose(s)
 	if err != nil {
 		return Resolution{}, err
@@ -62,6 +66,8 @@ func (r *Repository) Resolve(ctx context.Context, c *Catalog, s Selector, now ti
 	}
 	return res, nil
 }
+
+func isUnverified(g *Generation) bool { return g.Unverified }
 
 // choose returns the generation that a selector stands for.
 func (c *Catalog) choose(s Selector) (*Generation, error) {
