@@ -151,6 +151,8 @@ type otherMember struct {
 	URLs      []string `json:"peer_urls"`
 	Learner   bool     `json:"learner,omitempty"`
 	Reachable bool     `json:"answers"`
+	// Generation is set if the member is running but belongs to another generation.
+	Generation base.GenerationID `json:"other_generation,omitzero"`
 }
 
 func (r *recovering) look(ctx context.Context, dir string) error {
@@ -166,7 +168,7 @@ func (r *recovering) look(ctx context.Context, dir string) error {
 	if err := s.close(); err != nil {
 		return err
 	}
-	if o.Others, err = r.ask(ctx, o.Report.Cluster, o.Report.Members, o.Report.Member); err != nil {
+	if o.Others, err = r.ask(ctx, o.Report.Cluster, o.Report.Lineage, o.Report.Members, o.Report.Member); err != nil {
 		return err
 	}
 	start := o.running()
@@ -210,7 +212,7 @@ func (o outlook) table() (header, row []string) {
 func (o outlook) fields() []field {
 	r := o.Report
 	all := []field{{"Member", r.Member}, {"Name", r.Name}, {"Cluster", r.Cluster}, {"Term", r.Term}, {"Index", r.Index},
-		{"Revision", r.Revision}, {"Data", r.Data}, {"MissingVoters", o.Missing}}
+		{"Revision", r.Revision}, {"Data", r.Data}, {"MissingVoters", o.Missing}, {"Generation", r.Generation()}}
 	for _, m := range o.Others {
 		all = append(all, field{"Other", m.Name}, field{"Answers", m.Reachable})
 	}
@@ -251,12 +253,15 @@ func (o outlook) lines() string {
 		r.Term,
 		humanize.Comma(int64(r.Index)),
 	)
+	fmt.Fprintf(&b, "  history  generation %s\n", r.Generation())
 	for i, m := range o.Others {
 		title, state := "others", "responding"
 		if i > 0 {
 			title = ""
 		}
-		if !m.Reachable {
+		if m.Generation != 0 {
+			state = fmt.Sprintf("running with other data, of generation %s; stop it before a recovery", m.Generation)
+		} else if !m.Reachable {
 			state = "not responding"
 			if !m.Learner {
 				silent = append(silent, m.Name)

@@ -185,7 +185,7 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
 	if s.Report.Term != a.plan.Survivor.Term || s.Report.Index != a.plan.Survivor.Index ||
-		s.Report.Data == lostquorum.Damaged {
+		s.Report.Data == lostquorum.Damaged || s.Report.Lineage.Conflicts(a.plan.Lineage) {
 		return fmt.Errorf("%s has changed since its report was made; create a new report and a new plan", a.final.Data)
 	}
 	first := a.plan.FirstMember()
@@ -194,7 +194,10 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 		ClusterID: membership.NewClusterID([]base.MemberID{first.ID}),
 		Members:   []membership.Member{first},
 	}
-	if err := a.restoreInto(ctx, building, restoration{bump: uint64(a.plan.Raise)}, plan, a.source(s)); err != nil {
+	r := restoration{bump: uint64(a.plan.Raise), origin: base.Origin{
+		Reason: base.ReasonRecover, Parent: a.plan.Lineage.ID, BranchRevision: a.plan.NewRevision - a.plan.Raise,
+	}}
+	if err := a.restoreInto(ctx, building, r, plan, a.source(s)); err != nil {
 		return errors.Join(err, a.FS.RemoveAll(building.Member), a.FS.RemoveAll(building.WAL))
 	}
 	for _, dir := range []string{building.Checkpoints, building.Member, a.final.Data, path.Dir(building.WAL)} {
@@ -228,7 +231,8 @@ func (a *application) source(s survivor) importer {
 // cover responds, because that member may have newer data.
 func (a *application) checkOthers(ctx context.Context) error {
 	survivors := planResult{Plan: &a.plan}.survivors()
-	others, err := a.ask(ctx, a.plan.Cluster, append([]membership.Member{a.plan.Survivor.Member}, a.plan.Join...), a.own)
+	members := append([]membership.Member{a.plan.Survivor.Member}, a.plan.Join...)
+	others, err := a.ask(ctx, a.plan.Cluster, a.plan.Lineage, members, a.own)
 	if err != nil {
 		return err
 	}
@@ -237,6 +241,10 @@ func (a *application) checkOthers(ctx context.Context) error {
 		up = 1
 	}
 	for _, o := range others {
+		if o.Generation != 0 {
+			return fmt.Errorf("%s is running with the data of another generation, %s; "+
+				"stop it first, so that clients do not see two clusters", o.Name, o.Generation)
+		}
 		if !o.Reachable {
 			continue
 		}

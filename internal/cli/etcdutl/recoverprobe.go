@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"keelson/internal/base"
 	"keelson/internal/base/vfs"
 	"keelson/internal/consensus/peerapi"
 	"keelson/internal/state/membership"
@@ -17,10 +18,12 @@ import (
 // responseTimeout is how long to wait for the other members to respond.
 const responseTimeout = 3 * time.Second
 
-// ask contacts the other members to find out which of them are running.
+// ask contacts the other members to find out which of them are running. A member of another generation
+// does not count, because it can never form a quorum with the given lineage.
 func (r *recovering) ask(
 	ctx context.Context,
 	cluster string,
+	lineage base.Lineage,
 	members []membership.Member,
 	own string,
 ) ([]otherMember, error) {
@@ -55,6 +58,13 @@ func (r *recovering) ask(
 		asking.Go(func() {
 			for _, url := range others[i].URLs {
 				_, its, err := client.Members(ctx, url)
+				if err == nil && its == expected {
+					reply, _ := client.Generation(ctx, url) // after an error, the generation is unknown
+					if reply.Lineage.Conflicts(lineage) {
+						others[i].Generation = reply.Lineage.ID
+						continue
+					}
+				}
 				others[i].Reachable = others[i].Reachable || err == nil && its == expected || isCertificateRejection(err)
 			}
 		})

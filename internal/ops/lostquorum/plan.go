@@ -38,6 +38,8 @@ type Plan struct {
 	Version int       `json:"version"`
 	Made    time.Time `json:"made"`
 	Cluster string    `json:"cluster"` // ID of the lost cluster
+	// Lineage is the generation of the lost cluster. Its ID is 0 if no survivor knows it.
+	Lineage base.Lineage `json:"lineage,omitzero"`
 	// Survivor becomes the only member of a new cluster. Its ID there is NewMember.
 	Survivor Survived `json:"survivor"`
 	// Others lists the other survivors, newest first. They join the new cluster without their data.
@@ -140,6 +142,9 @@ func Make(reports []Report, o Options) (*Plan, error) {
 	}
 	committed := newest.Committed
 	for _, r := range agreeing {
+		if p.Lineage.ID == 0 {
+			p.Lineage = r.Lineage
+		}
 		if r.Committed > committed {
 			committed, p.KeptRevision = r.Committed, r.CommittedRevision
 		}
@@ -235,6 +240,16 @@ func check(reports []Report) error {
 			)
 		case slices.ContainsFunc(reports[:i], func(o Report) bool { return o.Member == r.Member }):
 			return fmt.Errorf("there are two reports for member %s; use only the one with the newest data", r.title())
+		}
+		for _, o := range reports[:i] {
+			if r.conflicts(&o) {
+				return fmt.Errorf(
+					"%s and %s have different histories, so their data cannot be compared: "+
+						"%s has generation %s and revision %d, and %s has generation %s and revision %d; "+
+						"decide which history to keep, and create the plan only from the reports of its members",
+					o.title(), r.title(), o.title(), o.Generation(), o.Revision, r.title(), r.Generation(), r.Revision,
+				)
+			}
 		}
 	}
 	return nil

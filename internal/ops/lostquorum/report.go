@@ -17,6 +17,11 @@ type Report struct {
 	Name    string              `json:"name"`
 	Cluster string              `json:"cluster"`
 	Members []membership.Member `json:"members"` // at the end of the raft log
+	// Lineage is the member's generation, and Origin is the digest of the state that it was restored from.
+	// FirstRevision is the revision at which its raft log began. Each is zero if it is unknown.
+	Lineage       base.Lineage `json:"lineage,omitzero"`
+	Origin        string       `json:"origin,omitempty"`
+	FirstRevision int64        `json:"first_revision,omitempty"`
 	// Voters lists the configuration of the last checkpoint, followed by all later configurations in order.
 	Voters []Voters `json:"voters"`
 
@@ -36,11 +41,28 @@ type Report struct {
 	Log     bool   `json:"raft_log_whole"`
 	Damage  string `json:"damage,omitempty"`
 	Removed bool   `json:"removed,omitempty"` // the member's own raft log shows its removal from the cluster
+
+	joined *base.Lineage // base.Origin.Joined, while the report is being made
 }
 
 func (r *Report) id() base.MemberID {
 	id, _ := strconv.ParseUint(r.Member, 16, 64) // the Make function has already validated the ID
 	return base.MemberID(id)
+}
+
+// Generation describes the member's generation for an operator.
+func (r *Report) Generation() string {
+	if r.Lineage.ID == 0 {
+		return "unknown"
+	}
+	return r.Lineage.ID.String()
+}
+
+// conflicts reports whether two members are known to have different histories.
+func (r *Report) conflicts(other *Report) bool {
+	return r.Lineage.Conflicts(other.Lineage) ||
+		r.Origin != "" && other.Origin != "" && r.Origin != other.Origin ||
+		r.FirstRevision != 0 && other.FirstRevision != 0 && r.FirstRevision != other.FirstRevision
 }
 
 // Voters is a cluster configuration that took effect at the raft log index in its Since field.

@@ -71,6 +71,11 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 			cmp.Or(damage, err, errors.New("its first record is missing")),
 		)
 	}
+	// The metadata was parsed above. The generation in the mark is used if the data turns out to be damaged.
+	origin, _ := wal.ParseOrigin(log.Metadata)
+	r.FirstRevision, _ = wal.ParseFirstRevision(log.Metadata)
+	mark, _ := wal.ReadMark(src.FS, path.Join(src.Dirs.Checkpoints, wal.MarkName))
+	r.Origin, r.Lineage.ID, r.joined = origin.Digest, mark.Generation, origin.Joined
 	if err := checkDivergence(src); err != nil {
 		r.note(err)
 		r.Data, r.Log, r.Term, r.Index = Damaged, damage == nil, log.LastTerm, log.LastIndex
@@ -100,7 +105,7 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 	}
 	// The raft log alone is enough if the cluster began without keys. A restored cluster began with keys, and
 	// its log records the first revision. A log that was converted from etcd's has no such field.
-	first, _ := wal.ParseFirstRevision(log.Metadata) // read above
+	first := r.FirstRevision
 	if log.FirstIndex == 1 && (first == 1 || first == 0 && len(checkpoints) == 0) {
 		s, err := r.try(ctx, src, nil)
 		if err == nil {
@@ -221,6 +226,9 @@ func (s *Survivor) replay(ctx context.Context, src Source, ck *checkpoint.Checkp
 	}
 	r, members := &s.Report, s.machine.Members
 	r.Term, r.Index, r.Committed = from.Term, from.Index, max(from.Index, commit)
+	if ck == nil && r.joined != nil {
+		s.machine.Generation.Join(*r.joined)
+	}
 	own := r.id()
 	r.CommittedRevision, r.Removed = s.machine.KV.Revision(), members.IsRemoved(own)
 	r.Voters = []Voters{{r.Index, votersOf(members)}}
@@ -256,6 +264,9 @@ func (s *Survivor) replay(ctx context.Context, src Source, ck *checkpoint.Checkp
 	s.machine.KV.Publish()
 	r.Committed = min(r.Committed, r.Index)
 	r.Revision, r.Members = s.machine.KV.Revision(), members.All()
+	if lineage := s.machine.Generation.Lineage(); lineage.ID != 0 {
+		r.Lineage = lineage
+	}
 	if m, ok := members.Get(own); ok {
 		r.Name = m.Name
 	}
