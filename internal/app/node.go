@@ -118,18 +118,7 @@ func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, e
 // run starts serving clients once the member is ready, and returns when the node fails or is closed.
 func (n *Node) run() {
 	failed := n.member.Server.Failure()
-	select {
-	case <-n.member.Server.Ready():
-	case err := <-failed:
-		n.fail(err)
-		return
-	case err := <-n.member.Ended():
-		n.fail(err)
-		return
-	case <-n.member.Server.Cluster.Removed():
-		n.fail(nil)
-		return
-	case <-n.closing:
+	if !n.awaitReady() {
 		return
 	}
 	if err := n.serveClients(); err != nil {
@@ -147,6 +136,30 @@ func (n *Node) run() {
 	case err := <-n.listenerFailed():
 		n.fail(err)
 	case <-n.closing:
+	}
+}
+
+// awaitReady waits until the member is ready. It returns false if the node fails or is closed first.
+func (n *Node) awaitReady() bool {
+	stopProbes := func() {}
+	defer func() { stopProbes() }()
+	estranged := n.member.Server.Health.Estranged()
+	for {
+		select {
+		case <-n.member.Server.Ready():
+			return true
+		case <-estranged:
+			stopProbes, estranged = n.serveEstranged(), nil
+			continue
+		case err := <-n.member.Server.Failure():
+			n.fail(err)
+		case err := <-n.member.Ended():
+			n.fail(err)
+		case <-n.member.Server.Cluster.Removed():
+			n.fail(nil)
+		case <-n.closing:
+		}
+		return false
 	}
 }
 

@@ -63,6 +63,8 @@ func (m *Member) newPeers() peers {
 		ID:            m.r.memberID,
 		ClusterID:     m.r.clusterID,
 		FirstRevision: m.r.firstRevision,
+		Origin:        m.r.origin.Digest,
+		Lineage:       m.r.machine.Generation.Lineage,
 		URLs:          m.cfg.Advertise.Peer.Strings(),
 		Version:       config.Version,
 		Raft:          raftReceiver{m},
@@ -96,11 +98,11 @@ func newCalls(random io.Reader) (*peerapi.Calls, error) {
 	return peerapi.NewCalls(secret), nil
 }
 
-// withExtensions adds the endpoints of the features that are turned on to etcd's peer protocol.
+// withExtensions adds the endpoints of the features that are turned on to etcd's peer protocol. It
+// also rejects members of other generations, which may only ask for this member's generation.
 func (m *Member) withExtensions(h http.Handler) http.Handler {
 	local, v := m.Server.Local(), m.verifier
 	h = route(peerapi.ConfirmPath, m.calls, h)
-	h = route(peerapi.GenerationPath, peerapi.GenerationHandler(m.Server.GenerationReport), h)
 	if m.cfg.Scrub.Digests > 0 {
 		h = route(peerapi.DigestsPath, v.Guard(peerapi.DigestsHandler(local)), h)
 	}
@@ -111,7 +113,7 @@ func (m *Member) withExtensions(h http.Handler) http.Handler {
 			Verify: v.Verify, Logger: m.out.Logger, Guard: m.out.Metrics.Guard,
 		}), h)
 	}
-	return h
+	return route(peerapi.GenerationPath, peerapi.GenerationHandler(m.Server.GenerationReport), m.peers.Fence(h))
 }
 
 // route sends requests whose path begins with prefix to the handler h, and all other requests to the handler rest.

@@ -86,7 +86,7 @@ func (s *Server) Bind(r *replica.Replica) {
 	s.Space.Checkpoints = s.checkpoints
 	s.Health = health.New(health.Config{
 		ElectionTimeout: c.ElectionTimeout, Members: c.Machine.Members, Leader: s.leader, SpaceOK: s.Space.OK,
-		CheckDisk: s.Space.CheckDisk, Replica: r,
+		CheckDisk: s.Space.CheckDisk, Replica: r, Generations: s.peers,
 		Metrics: c.Metrics, Clock: c.Clock, Life: s.life, Logger: s.log, Guard: c.Guard,
 	})
 	s.retention = autocompact.New(autocompact.Config{

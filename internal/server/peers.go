@@ -13,6 +13,7 @@ import (
 	"keelson/internal/consensus/peerapi"
 	"keelson/internal/server/catchup"
 	"keelson/internal/server/hashcheck"
+	"keelson/internal/server/health"
 	"keelson/internal/server/leasesvc"
 	"keelson/internal/server/membersvc"
 	"keelson/internal/server/versionsvc"
@@ -29,6 +30,7 @@ import (
 type Peers interface {
 	catchup.Peers
 	hashcheck.Peers
+	health.Generations
 	leader.Peers
 	leasesvc.Peers
 	membersvc.Peers
@@ -47,12 +49,14 @@ type noPeers struct{}
 
 var errNoTransport = errors.New("this member has no way to reach others")
 
-func (noPeers) AddPeer(base.MemberID, []string)             {}
-func (noPeers) UpdatePeer(base.MemberID, []string)          {}
-func (noPeers) RemovePeer(base.MemberID)                    {}
-func (noPeers) SetPeers(map[base.MemberID][]string)         {}
-func (noPeers) ActiveSince(base.MemberID) (time.Time, bool) { return time.Time{}, false }
-func (noPeers) SnapshotFormat(base.MemberID) string         { return "" }
+func (noPeers) AddPeer(base.MemberID, []string)              {}
+func (noPeers) UpdatePeer(base.MemberID, []string)           {}
+func (noPeers) RemovePeer(base.MemberID)                     {}
+func (noPeers) SetPeers(map[base.MemberID][]string)          {}
+func (noPeers) ActiveSince(base.MemberID) (time.Time, bool)  { return time.Time{}, false }
+func (noPeers) SnapshotFormat(base.MemberID) string          { return "" }
+func (noPeers) OtherGeneration(base.MemberID) (string, bool) { return "", false }
+func (noPeers) OwnGeneration() (string, string)              { return "", "" }
 func (noPeers) SendSnapshot(context.Context, *pb.Message, string, func(io.Writer) error) error {
 	return errNoTransport
 }

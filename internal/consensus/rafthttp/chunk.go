@@ -14,6 +14,7 @@ import (
 type chunkConn struct {
 	net.Conn
 	timeout time.Duration
+	reader  *identity   // of the member that requested the stream
 	done    atomic.Bool // set once either end has closed the connection
 }
 

@@ -23,6 +23,11 @@ type Config struct {
 	// restored one, and 0 if unknown. Members with a different value are rejected as if they belonged
 	// to another cluster.
 	FirstRevision int64
+	// Origin is the digest of the state that this member was restored from, or empty. Lineage returns the
+	// member's generation, whose ID is 0 while it is unknown; it must not block, and may be nil. Members with
+	// another origin or a conflicting lineage are rejected too.
+	Origin  string
+	Lineage func() base.Lineage
 	// Formerly is the ID of the lost cluster from which this cluster was recovered, or 0, and Recovered is the
 	// time of the recovery. Members of the lost cluster are notified and call their own Outlived function, which
 	// must not block.
@@ -119,6 +124,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Metrics == nil {
 		c.Metrics = noMetrics{}
+	}
+	if c.Lineage == nil {
+		c.Lineage = func() base.Lineage { return base.Lineage{} }
 	}
 	if c.Name == nil {
 		c.Name = func(base.MemberID) string { return "" }

@@ -61,21 +61,7 @@ func (t *Transport) sameCluster(w http.ResponseWriter, r *http.Request) bool {
 		reject(w, http.StatusPreconditionFailed, textClusterMismatch)
 		return false
 	}
-	if !t.sameFirstRevision(r.Header) {
-		t.logRejected(
-			"request of a member that was restored from another snapshot, or from none",
-			r,
-			zap.String(
-				"remote-first-revision",
-				r.Header.Get(headerFirstRevision),
-			),
-			zap.Int64("local-first-revision", t.cfg.FirstRevision),
-			zap.String("hint", hintRestored),
-		)
-		reject(w, http.StatusPreconditionFailed, textClusterMismatch)
-		return false
-	}
-	return true
+	return t.sameHistory(w, r)
 }
 
 // logRejected logs a rejected request, at most once per logInterval.
@@ -216,6 +202,7 @@ type probeReply struct {
 // serveProbing responds to a probe with this member's time.
 func (t *Transport) serveProbing(w http.ResponseWriter, r *http.Request) {
 	t.reportUnread(w.Header(), r)
+	t.identity().write(w.Header())
 	// An error means that the client is gone.
 	_ = json.NewEncoder(w).Encode(probeReply{OK: true, Now: t.cfg.Clock.Now()})
 }

@@ -22,8 +22,6 @@ const (
 	// headerSnapshot is the snapshot format that the sender of a stream request understands, and
 	// the format of a snapshot's body. etcd ignores it.
 	headerSnapshot = "X-Keelson-Snapshot"
-	// headerFirstRevision carries Config.FirstRevision; package peerapi reads it too.
-	headerFirstRevision = "X-Keelson-First-Revision"
 	// headerRecovered carries Config.Recovered in responses to members of the lost cluster.
 	headerRecovered = "X-Keelson-Recovered"
 	// headerUnread, in the response to a probe, names a stream of the prober that the responding
@@ -99,16 +97,7 @@ func (t *Transport) setHeaders(h http.Header) {
 	h.Set(headerMinCluster, minClusterVersion)
 	h.Set(headerCluster, t.cfg.ClusterID.String())
 	h.Set(headerURLs, strings.Join(t.cfg.URLs, ","))
-	if t.cfg.FirstRevision != 0 {
-		h.Set(headerFirstRevision, strconv.FormatInt(t.cfg.FirstRevision, 10))
-	}
-}
-
-// sameFirstRevision reports whether the raft logs of both members can have started with the same keys.
-// The cluster ID does not show that: a cluster restored with the old URLs and token has the old ID.
-func (t *Transport) sameFirstRevision(h http.Header) bool {
-	told := h.Get(headerFirstRevision)
-	return told == "" || t.cfg.FirstRevision == 0 || told == strconv.FormatInt(t.cfg.FirstRevision, 10)
+	t.identity().write(h)
 }
 
 // parseID parses a member ID from a header or path.

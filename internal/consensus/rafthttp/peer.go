@@ -19,6 +19,8 @@ type peer struct {
 	urls     *urlPicker
 	activity *activity
 	records  atomic.Bool // whether the peer understands FormatRecords
+	// identity is the one in the peer's latest response to a stream request or a probe. It may be nil.
+	identity atomic.Pointer[identity]
 
 	ctx    context.Context // ends when the peer is stopped
 	cancel context.CancelFunc

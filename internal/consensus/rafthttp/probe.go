@@ -109,6 +109,8 @@ func (b *prober) ask(ctx context.Context) (remote time.Time, unread []string, er
 	if resp.StatusCode != http.StatusOK {
 		return remote, nil, fmt.Errorf("the peer responded to a probe with status %d", resp.StatusCode)
 	}
+	// A stream that was opened before either member knew its generation is checked against this identity.
+	b.p.identity.Store(parseIdentity(resp.Header))
 	var reply probeReply
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxErrorBody)).Decode(&reply); err != nil {
 		return remote, nil, fmt.Errorf("decode the probe response: %w", err)

@@ -19,6 +19,7 @@ func (t *Transport) serveStream(w http.ResponseWriter, r *http.Request) {
 	h.Set(headerVersion, t.cfg.Version)
 	h.Set(headerCluster, t.cfg.ClusterID.String())
 	h.Set(headerSnapshot, FormatRecords)
+	t.identity().write(h)
 	if !t.sameCluster(w, r) {
 		return
 	}
@@ -57,11 +58,11 @@ func (t *Transport) serveStream(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p.learnFormat(r.Header)
-	t.serveConn(w, p, kind)
+	t.serveConn(w, p, kind, parseIdentity(r.Header))
 }
 
 // serveConn passes the connection to the peer's stream writer and waits until the connection ends.
-func (t *Transport) serveConn(w http.ResponseWriter, p *peer, kind streamKind) {
+func (t *Transport) serveConn(w http.ResponseWriter, p *peer, kind streamKind, reader *identity) {
 	if !t.enter() {
 		reject(w, http.StatusServiceUnavailable, errStopped.Error())
 		return
@@ -77,7 +78,7 @@ func (t *Transport) serveConn(w http.ResponseWriter, p *peer, kind streamKind) {
 	if err := limitRetransmission(hijacked, t.cfg.WriteTimeout); err != nil {
 		t.logger.Debug("failed to limit retransmissions on a stream", zap.Error(err))
 	}
-	conn := &chunkConn{Conn: hijacked, timeout: t.cfg.WriteTimeout}
+	conn := &chunkConn{Conn: hijacked, timeout: t.cfg.WriteTimeout, reader: reader}
 	if err := conn.startResponse(h, t.cfg.Clock.Now()); err != nil {
 		conn.cut()
 		return

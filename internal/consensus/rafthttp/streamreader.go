@@ -106,6 +106,9 @@ func (r *streamReader) read(body io.Reader) error {
 			return err
 		}
 		t.cfg.Metrics.BytesReceived(r.p.id, n)
+		if t.conflicts(r.p.identity.Load()) {
+			return errOtherHistory
+		}
 		if m == nil {
 			continue
 		}
@@ -146,6 +149,7 @@ func (r *streamReader) dial(ctx context.Context) (*http.Response, error) {
 		// snapshot to learn them.
 		if resp.Header.Get(headerCluster) == t.cfg.ClusterID.String() {
 			r.p.learnFormat(resp.Header)
+			r.p.identity.Store(parseIdentity(resp.Header))
 		}
 		if resp.StatusCode != http.StatusOK {
 			err = r.statusError(resp)

@@ -128,6 +128,10 @@ func (w *streamWriter) write(msgs []*pb.Message) {
 		t.cfg.Raft.Unreachable(w.p.id)
 		return
 	}
+	if t.conflicts(w.conn.reader) { // this member has learned its generation since the stream was opened
+		w.lose(errOtherHistory)
+		return
+	}
 	w.buf = newBatch(w.buf)
 	if len(msgs) == 0 {
 		w.buf = w.enc.appendHeartbeat(w.buf)

@@ -149,7 +149,7 @@ func (t *Transport) SnapshotFormat(id base.MemberID) string {
 
 // RoundTripper returns an HTTP client for other requests to members. Requests need their own
 // deadline.
-func (t *Transport) RoundTripper() http.RoundTripper { return t.requests }
+func (t *Transport) RoundTripper() http.RoundTripper { return identified{t, t.requests} }
 
 // reportRemoved reports once that this member was removed.
 func (t *Transport) reportRemoved(by base.MemberID) {
@@ -167,6 +167,14 @@ func (t *Transport) logIgnored(id base.MemberID, reason string, h http.Header) {
 	}
 	if at := h.Get(headerRecovered); at != "" && t.cfg.Outlived != nil {
 		t.cfg.Outlived(at)
+	}
+	if theirs := parseIdentity(h); h.Get(headerCluster) == t.cfg.ClusterID.String() && t.conflicts(theirs) {
+		const text = "request sent was ignored by remote peer because it belongs to another generation"
+		if t.gate.open(text) {
+			t.logger.Warn(text, zap.Stringer("remote-peer-id", id), zap.Stringer("remote-generation", theirs),
+				zap.Stringer("local-generation", t.identity()), zap.String("error", reason), zap.String("hint", hintGenerations))
+		}
+		return
 	}
 	if !t.gate.open("ignored: " + reason) {
 		return

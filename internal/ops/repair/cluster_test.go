@@ -18,6 +18,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/config"
 	"keelson/internal/consensus/peerapi"
 	"keelson/internal/ops/repair"
@@ -84,8 +85,8 @@ func TestQuorumConfirmsEachStep(t *testing.T) {
 	}
 }
 
-// TestOnlyCopySurvives wipes two members, which bootstrap the cluster again. The third returns with
-// the only copy of the data, and catches up from the raft log or from a snapshot.
+// TestOnlyCopySurvives rolls the disks of two members back, which does not change their generation. The third
+// returns with the only copy of the data, and catches up from the raft log or from a snapshot.
 func TestOnlyCopySurvives(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -96,16 +97,20 @@ func TestOnlyCopySurvives(t *testing.T) {
 	}{{"raft log", false, false}, {"snapshot", true, false}, {"compacted snapshot", true, true}} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cl := newCluster(t, func(cfg *config.Config) {
+				cl := newEmptyCluster(t, func(cfg *config.Config) {
 					if c.snapshot {
 						cfg.Raft.SnapshotCount, cfg.Raft.SnapshotCatchUpEntries = 10, 1
 					}
 				})
+				<-time.After(time.Minute)
+				cl.stop(2, 1, 0)
+				old := [2]*memfs.Mem{cl.disks[0].CrashClone(memfs.CrashKill, 0), cl.disks[1].CrashClone(memfs.CrashKill, 0)}
+				cl.resume(0, 1, 2)
+				cl.put("precious", "ONLY-COPY")
 				<-time.After(2 * time.Second)
-				for _, i := range []int{2, 1, 0} {
-					cl.stop(i)
-				}
-				cl.bootstrap(0, 1)
+				cl.stop(2, 1, 0)
+				copy(cl.disks[:], old[:])
+				cl.resume(0, 1)
 				for i := range 50 {
 					cl.put("other", fmt.Sprint(i))
 				}
@@ -172,12 +177,12 @@ var extensions = []string{
 	repair.Path + "check", repair.Path + "state", repair.Path + "replace", repair.Path + "promote",
 }
 
-func requestFor(uri string, m membership.Member) any {
+func (c *cluster) requestFor(uri string, m membership.Member) any {
 	kind := scrub.State
 	if strings.HasSuffix(uri, "replace") || strings.HasSuffix(uri, "promote") {
 		kind = scrub.Identity
 	}
-	return map[string]any{"kind": kind, "last": 1000, "member": m}
+	return map[string]any{"kind": kind, "last": 1000, "member": m, "generation": c.members[0].Server.Generation().ID}
 }
 
 // TestPeerPortServesOnlyMembers makes the same requests as a stranger and as a stopped member.
@@ -192,23 +197,23 @@ func TestPeerPortServesOnlyMembers(t *testing.T) {
 		c.serve(8, calls)
 		defer c.serve(8, nil)
 		for _, uri := range extensions {
-			if status, body := c.call(plain, uri, requestFor(uri, stopped)); status != http.StatusNotFound {
+			if status, body := c.call(plain, uri, c.requestFor(uri, stopped)); status != http.StatusNotFound {
 				t.Errorf("%s from a plain client: %d %q, want 404", uri, status, body)
 			}
-			if status, body := c.call(client, uri, requestFor(uri, stopped)); !strings.Contains(body, "did not confirm") {
+			if status, body := c.call(client, uri, c.requestFor(uri, stopped)); !strings.Contains(body, "did not confirm") {
 				t.Errorf("%s from a stranger: %d %q, want that the member did not confirm it", uri, status, body)
 			}
 		}
 
 		c.serve(2, calls) // now the caller is the member
 		for _, uri := range []string{extensions[0], repair.Path + "state"} {
-			if status, body := c.call(client, uri, requestFor(uri, stopped)); !strings.Contains(body, "ONLY-COPY") {
+			if status, body := c.call(client, uri, c.requestFor(uri, stopped)); !strings.Contains(body, "ONLY-COPY") {
 				t.Errorf("%s from a member: %d %q, want the data", uri, status, body)
 			}
 		}
 		c.wantLogged("sending a record to a member whose copy is damaged", 1)
 		c.wantLogged(sentSnapshot, 1)
-		c.call(client, repair.Path+"replace", requestFor("replace", stopped))
+		c.call(client, repair.Path+"replace", c.requestFor("replace", stopped))
 		c.wantLogged("replacing a member whose raft log is damaged", 1)
 		all := c.members[0].Server.Cluster.Members.All()
 		if !slices.ContainsFunc(
@@ -230,7 +235,7 @@ func TestEndpointsAreAbsentWhenOff(t *testing.T) {
 			if status, body := c.call(
 				calls.Transport(plain, stopped.ID),
 				uri,
-				requestFor(uri, stopped),
+				c.requestFor(uri, stopped),
 			); status != http.StatusNotFound {
 				t.Errorf("%s from a member: %d %q, want 404", uri, status, body)
 			}

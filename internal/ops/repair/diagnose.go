@@ -55,12 +55,16 @@ func (m *Manager) diagnose(damage error) (*job, error) {
 	if j.FirstRevision, err = wal.ParseFirstRevision(log.Metadata); err != nil || badIDs != nil {
 		return nil, cmp.Or(badIDs, err)
 	}
+	if j.Origin, err = wal.ParseOrigin(log.Metadata); err != nil {
+		return nil, err
+	}
+	j.Generation = cmp.Or(mark.Generation, m.storedGeneration())
 	switch old := m.job; {
 	case old != nil && old.Received == "" && old.Member.ID != j.Member.ID:
 		return nil, errNoLog
 	case old != nil && old.Received == "" && (!damaged || old.Kind == scrub.Identity):
 		old.Committed, old.Last, old.LastTerm, old.Peers = j.Committed, j.Last, j.LastTerm, j.Peers
-		old.FirstRevision = j.FirstRevision
+		old.FirstRevision, old.Origin, old.Generation = j.FirstRevision, j.Origin, cmp.Or(old.Generation, j.Generation)
 		return old, nil
 	case old != nil && old.Received != "":
 		return nil, errors.New("replace the disk: files were damaged again before the last repair was over")
@@ -70,6 +74,19 @@ func (m *Manager) diagnose(damage error) (*job, error) {
 		return nil, errNoMark
 	}
 	return j, m.checkLimits(j.Kind)
+}
+
+// storedGeneration returns the generation in the newest readable checkpoint, or 0 if there is none.
+func (m *Manager) storedGeneration() base.GenerationID {
+	indexes, _ := checkpoint.List(m.FS, m.Dirs.Checkpoints) // on error, the generation is unknown
+	for _, index := range indexes {
+		var store state.GenerationStore
+		ck, err := checkpoint.Read(m.files(), path.Join(m.Dirs.Checkpoints, checkpoint.FileName(index)))
+		if err == nil && store.Restore(ck) == nil {
+			return store.Lineage().ID
+		}
+	}
+	return 0
 }
 
 // knownPeers returns the other members' URLs from the job and from the newest readable checkpoint.

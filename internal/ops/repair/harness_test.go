@@ -77,6 +77,13 @@ func address(i int) string { return fmt.Sprintf("10.0.0.%d:2380", i+1) }
 
 // newCluster starts a cluster whose leader is member 0, and writes the key "precious".
 func newCluster(t *testing.T, change func(*config.Config)) *cluster {
+	c := newEmptyCluster(t, change)
+	c.put("precious", "ONLY-COPY")
+	return c
+}
+
+// newEmptyCluster starts a cluster whose leader is member 0.
+func newEmptyCluster(t *testing.T, change func(*config.Config)) *cluster {
 	core, logs := observer.New(zap.InfoLevel)
 	c := &cluster{t: t, change: change, logger: zap.New(core), logs: logs, ports: map[string]*port{}}
 	t.Cleanup(func() {
@@ -85,7 +92,6 @@ func newCluster(t *testing.T, change func(*config.Config)) *cluster {
 		}
 	})
 	c.bootstrap(0, 1, 2)
-	c.put("precious", "ONLY-COPY")
 	return c
 }
 
@@ -93,6 +99,13 @@ func newCluster(t *testing.T, change func(*config.Config)) *cluster {
 func (c *cluster) bootstrap(members ...int) {
 	for _, i := range members {
 		c.disks[i] = memfs.NewMem()
+	}
+	c.resume(members...)
+}
+
+// resume starts some members and waits until they are ready.
+func (c *cluster) resume(members ...int) {
+	for _, i := range members {
 		must(c.t, c.start(i))
 	}
 	for _, i := range members {
@@ -130,14 +143,16 @@ func (c *cluster) start(i int) error {
 	return nil
 }
 
-// stop stops a member, and waits until the leader has noticed.
-func (c *cluster) stop(i int) {
-	c.serve(i, nil)
-	if m := c.members[i]; m != nil {
-		c.members[i] = nil
-		must(c.t, m.Stop())
+// stop stops members one at a time, and waits until the leader has noticed.
+func (c *cluster) stop(members ...int) {
+	for _, i := range members {
+		c.serve(i, nil)
+		if m := c.members[i]; m != nil {
+			c.members[i] = nil
+			must(c.t, m.Stop())
+		}
+		<-time.After(6 * time.Second)
 	}
-	<-time.After(6 * time.Second)
 }
 
 // serve replaces the handler of a member's peer port. nil closes the port.

@@ -108,7 +108,11 @@ func (m *Manager) createRaftLog() error {
 		}
 	}
 	j := m.job
-	w, err := wal.Create(m.WAL, wal.AppendFirstRevision(wal.AppendMetadata(nil, j.idAfter(), j.Cluster), j.FirstRevision))
+	metadata := wal.AppendFirstRevision(wal.AppendMetadata(nil, j.idAfter(), j.Cluster), j.FirstRevision)
+	if metadata, err = wal.AppendOrigin(metadata, j.Origin); err != nil {
+		return err
+	}
+	w, err := wal.Create(m.WAL, metadata)
 	if err != nil {
 		return err
 	}

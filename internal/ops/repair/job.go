@@ -15,9 +15,10 @@ import (
 
 // request describes the damaged member to the leader.
 type request struct {
-	Kind          string         `json:"kind"` // scrub.State, Divergence or Identity
-	Cluster       base.ClusterID `json:"cluster"`
-	FirstRevision int64          `json:"firstRevision"` // 0 if unknown
+	Kind          string            `json:"kind"` // scrub.State, Divergence or Identity
+	Cluster       base.ClusterID    `json:"cluster"`
+	FirstRevision int64             `json:"firstRevision"`       // 0 if unknown
+	Generation    base.GenerationID `json:"generation,omitzero"` // 0 if unknown
 	// Member holds the old ID and the name. The leader's first response fills in the rest.
 	Member membership.Member `json:"member"`
 	// Committed is the last entry that the member knows to be committed. Last and LastTerm identify
@@ -40,6 +41,7 @@ func (r *request) idAfter() base.MemberID {
 // make the member fetch its data from an attacker.
 type job struct {
 	request
+	Origin base.Origin  `json:"origin,omitzero"` // from the old raft log
 	Damage scrub.Damage `json:"damage"`
 	Peers  []string     `json:"peers"` // URLs of the other members
 	// Old lists the revision log directories from before the repair; it is nil until startup has

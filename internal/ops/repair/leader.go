@@ -71,12 +71,29 @@ func (l *Leader) admit(w http.ResponseWriter, r *http.Request, req *request) err
 	if err != nil {
 		return err
 	}
+	if err := checkGeneration(req.Generation, l.Server.Generation().ID); err != nil {
+		return err
+	}
 	req.Member.PeerURLs = damaged.PeerURLs // a repair never moves a member
 	if !l.busy.CompareAndSwap(false, true) {
 		return errors.New("another repair is in progress")
 	}
 	defer l.busy.Store(false)
 	return l.serve(w, r, req, damaged)
+}
+
+// checkGeneration returns an error unless the damaged member and the leader are known to have the same generation.
+// Otherwise the damaged member's files may be all that is left of another history.
+func checkGeneration(damaged, leader base.GenerationID) error {
+	switch {
+	case damaged == 0:
+		return errors.New("the generation of the damaged member is unknown, so its data may not be the cluster's")
+	case leader == 0:
+		return fmt.Errorf("the damaged member belongs to generation %s, but the leader's generation is unknown", damaged)
+	case damaged != leader:
+		return fmt.Errorf("the damaged member belongs to generation %s, but the leader to generation %s", damaged, leader)
+	}
+	return nil
 }
 
 func (l *Leader) serve(w http.ResponseWriter, r *http.Request, req *request, damaged membership.Member) error {

@@ -113,7 +113,10 @@ func (m *Manager) fence(ctx context.Context, s *server.Server, d scrub.Damage) e
 		c.Leader.Resign()
 	}
 	return m.agree(ctx, &job{
-		request: request{Kind: scrub.Divergence, Cluster: c.ClusterID, Member: membership.Member{ID: c.ID, Name: m.Name}},
-		Damage:  d, Peers: m.withPeers(nil, c.Members.All()),
+		request: request{
+			Kind: scrub.Divergence, Cluster: c.ClusterID, Generation: s.Generation().ID,
+			Member: membership.Member{ID: c.ID, Name: m.Name},
+		},
+		Damage: d, Peers: m.withPeers(nil, c.Members.All()),
 	}, runPatience)
 }

@@ -139,6 +139,7 @@ func (m *Manager) markLog(sync bool) error {
 	if !ok {
 		return nil
 	}
+	mark.Generation = m.Machine.Generation.Lineage().ID
 	err := wal.WriteMark(m.FS, path.Join(m.Dir, wal.MarkName), mark, sync)
 	if errors.Is(err, vfs.ErrNoSpace) {
 		return nil // the previous mark is still valid
@@ -150,7 +151,8 @@ func (m *Manager) markLog(sync bool) error {
 // lost entries that this member acknowledged, because the member must not vote without those entries. It must be
 // called after all goroutines have ended.
 func (m *Manager) Fence(had base.Index) {
-	if err := wal.WriteMark(m.FS, path.Join(m.Dir, wal.MarkName), wal.Mark{Index: had}, true); err != nil {
+	mark := wal.Mark{Index: had, Generation: m.Machine.Generation.Lineage().ID}
+	if err := wal.WriteMark(m.FS, path.Join(m.Dir, wal.MarkName), mark, true); err != nil {
 		m.Logger.Warn("the next startup may not immediately notice that the raft log has lost entries", zap.Error(err))
 	}
 }

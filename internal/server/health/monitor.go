@@ -39,12 +39,22 @@ type Config struct {
 	SpaceOK func() error
 	// CheckDisk tries to free space if SpaceOK fails, and calls ReportDiskFull if it cannot.
 	CheckDisk func(context.Context) error
-	Replica   Replica
-	Metrics   Metrics
-	Clock     clock.Clock
-	Life      *lifecycle.Group
-	Logger    *zap.Logger
-	Guard     *lifecycle.Guard // may be nil
+	// Generations tells which peers belong to another generation. It may be nil.
+	Generations Generations
+	Replica     Replica
+	Metrics     Metrics
+	Clock       clock.Clock
+	Life        *lifecycle.Group
+	Logger      *zap.Logger
+	Guard       *lifecycle.Guard // may be nil
+}
+
+// Generations describes the generations of the members in words for an operator.
+type Generations interface {
+	// OtherGeneration reports whether a peer is known to belong to another generation, and describes it.
+	OtherGeneration(id base.MemberID) (description string, ok bool)
+	// OwnGeneration describes this member's generation, and the operator's choices if peers have another one.
+	OwnGeneration() (description, choices string)
 }
 
 // Metrics are the metrics that a Monitor sets and reads.
@@ -59,7 +69,8 @@ type Metrics interface {
 type Monitor struct {
 	Config
 
-	changed chan struct{} // wakes RunCondition
+	changed   chan struct{} // wakes RunCondition
+	estranged chan struct{} // see Estranged
 
 	mu       sync.Mutex
 	observer func()
@@ -70,7 +81,7 @@ type Monitor struct {
 // New returns a Monitor. It starts no goroutines.
 func New(cfg Config) *Monitor {
 	return &Monitor{
-		Config: cfg, changed: make(chan struct{}, 1),
+		Config: cfg, changed: make(chan struct{}, 1), estranged: make(chan struct{}, 1),
 		problems: map[base.ProblemKind]string{}, streams: map[*func()]struct{}{},
 	}
 }
@@ -201,7 +212,35 @@ func (m *Monitor) reportNoLeader() {
 			strings.Join(missing, ", "),
 		)
 	}
+	others := m.otherGenerations(voters)
+	if others != "" {
+		text += "; " + others
+	}
 	if m.SetProblem(base.ProblemNoMajority, text) {
 		m.Logger.Warn(text)
 	}
+	if others != "" {
+		lifecycle.Signal(m.estranged)
+	}
+}
+
+// Estranged delivers a signal while this member has no leader and some voters belong to another generation.
+func (m *Monitor) Estranged() <-chan struct{} { return m.estranged }
+
+// otherGenerations explains which of the given members belong to another generation. It returns "" if none does.
+func (m *Monitor) otherGenerations(members []membership.Member) string {
+	if m.Generations == nil {
+		return ""
+	}
+	var others []string
+	for _, member := range members {
+		if theirs, ok := m.Generations.OtherGeneration(member.ID); ok {
+			others = append(others, m.Members.Describe(member.ID)+" belongs to "+theirs)
+		}
+	}
+	if len(others) == 0 {
+		return ""
+	}
+	own, choices := m.Generations.OwnGeneration()
+	return fmt.Sprintf("this member belongs to %s, but %s: %s", own, strings.Join(others, ", and "), choices)
 }

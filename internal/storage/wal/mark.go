@@ -19,6 +19,9 @@ type Mark struct {
 	Index base.Index // zero means that there is no mark
 	Term  base.Term  // zero means that only the index is known
 	Sum   uint32     // checksum of all records before the entry
+	// Generation is the member's generation, or 0 if it is unknown. It says nothing about the log. It is kept
+	// here so that a member whose checkpoints are damaged still knows from whom it may accept a repair.
+	Generation base.GenerationID
 }
 
 // Mark returns the mark of entry i. ok is false if the log does not hold the
@@ -35,7 +38,7 @@ func (t *table) mark(i base.Index) (m Mark, ok bool) {
 	}
 	r := &t.runs[t.find(i)]
 	term, _ := t.term(i)
-	return Mark{i, term, uint32(r.locations[i-r.first].prev)}, true
+	return Mark{Index: i, Term: term, Sum: uint32(r.locations[i-r.first].prev)}, true
 }
 
 // MarkName is the file in the checkpoint directory that stores how far the raft
@@ -45,13 +48,15 @@ const MarkName = "raftlog.mark"
 // The mark is kept outside of the log's directory, so that it stays when the log
 // is moved, restored or mounted over:
 //
-//	0           8        16       24    28    32
-//	| KEELMARK  | index  | term   | sum | CRC |      little endian, CRC-32C of the rest
+//	0           8        16       24    28           36    40
+//	| KEELMARK  | index  | term   | sum | generation | CRC |      little endian, CRC-32C of the rest
 //
 // It is written in place: it lies in one sector, which a disk writes atomically.
 const (
 	markMagic = "KEELMARK"
-	markBytes = 32
+	markBytes = 40
+	// shortMarkBytes is the length of a mark from an earlier version, which has no generation.
+	shortMarkBytes = 32
 )
 
 // WriteMark replaces the mark in a file. If the sync argument is true, the content is durable on
@@ -68,6 +73,7 @@ func WriteMark(fsys vfs.FS, name string, m Mark, sync bool) (err error) {
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.Index))
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.Term))
 	b = binary.LittleEndian.AppendUint32(b, m.Sum)
+	b = binary.LittleEndian.AppendUint64(b, uint64(m.Generation))
 	b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli()))
 	_, err = f.WriteAt(b, 0)
 	if err == nil && sync {
@@ -87,14 +93,18 @@ func ReadMark(fsys vfs.FS, name string) (m Mark, err error) {
 		return Mark{}, nil
 	case err != nil:
 		return Mark{}, fmt.Errorf("wal: read mark: %w", err)
-	case len(b) != markBytes || string(b[:8]) != markMagic ||
-		crc32.Checksum(b[:28], castagnoli()) != binary.LittleEndian.Uint32(b[28:]):
+	case len(b) != markBytes && len(b) != shortMarkBytes || string(b[:8]) != markMagic ||
+		crc32.Checksum(b[:len(b)-4], castagnoli()) != binary.LittleEndian.Uint32(b[len(b)-4:]):
 		return Mark{}, fmt.Errorf("wal: read mark: %s holds none", name)
 	}
-	return Mark{
+	m = Mark{
 		Index: base.Index(binary.LittleEndian.Uint64(b[8:])), Term: base.Term(binary.LittleEndian.Uint64(b[16:])),
 		Sum: binary.LittleEndian.Uint32(b[24:]),
-	}, nil
+	}
+	if len(b) == markBytes {
+		m.Generation = base.GenerationID(binary.LittleEndian.Uint64(b[28:]))
+	}
+	return m, nil
 }
 
 // ForeignError means that the member's state was not built from this log. No file
@@ -133,7 +143,7 @@ func (h *history) checkOrigin() error {
 			applied,
 		)
 	}
-	if got, ok := t.mark(m.Index); ok && m.Term != 0 && got != m {
+	if got, ok := t.mark(m.Index); ok && m.Term != 0 && (got.Term != m.Term || got.Sum != m.Sum) {
 		return fmt.Errorf("its entries up to %d are not those that were applied", m.Index)
 	}
 	if !from.Followed {

@@ -1,0 +1,201 @@
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"keelson/internal/base"
+	"keelson/internal/consensus/peerapi"
+	"keelson/test/harness"
+)
+
+// awaitGeneration waits until a member knows its generation, and returns it.
+func awaitGeneration(t *testing.T, m *harness.Member) (g base.Generation) {
+	t.Helper()
+	client := peerapi.Client{HTTP: &http.Transport{DisableKeepAlives: true}}
+	eventually(t, "the generation of "+m.Name, func() bool {
+		reply, _ := client.Generation(t.Context(), m.PeerURL()) // the ID is 0 after an error
+		g = reply.Lineage.Generation
+		return g.ID != 0
+	})
+	return g
+}
+
+// wantGeneration checks that the members have the given generation.
+func wantGeneration(t *testing.T, want base.GenerationID, members ...*harness.Member) {
+	t.Helper()
+	for _, m := range members {
+		if got := awaitGeneration(t, m).ID; got != want {
+			t.Fatalf("generation of %s = %s, want %s", m.Name, got, want)
+		}
+	}
+}
+
+// writeThroughEach writes a key through each member, and waits until that succeeds.
+func writeThroughEach(t *testing.T, members ...*harness.Member) {
+	t.Helper()
+	for _, m := range members {
+		eventually(t, "a write through "+m.Name, func() bool {
+			return harness.Command(t, "etcdctl", "--endpoints", m.ClientURL(), "put", "through", m.Name).Run() == nil
+		})
+	}
+}
+
+// snapshotWith returns a snapshot file of a new cluster in which one key has the given value.
+func snapshotWith(t *testing.T, value string) string {
+	m := harness.NewMember(t, "source")
+	m.Start()
+	defer m.Kill()
+	file := filepath.Join(t.TempDir(), "snapshot.db")
+	harness.Run(t, "etcdctl", "--endpoints", m.ClientURL(), "put", "key", value)
+	harness.Run(t, "etcdctl", "--endpoints", m.ClientURL(), "snapshot", "save", file)
+	content, err := os.ReadFile(file)
+	if id := awaitGeneration(t, m).ID.String(); err != nil || strings.Contains(string(content), id) {
+		t.Fatalf("reading the snapshot returned %v, want a file without the generation %s", err, id)
+	}
+	return file
+}
+
+func restoreMember(t *testing.T, etcdutl, file string, m *harness.Member) {
+	harness.Run(t, etcdutl, "snapshot", "restore", file, "--name", m.Name, "--data-dir", m.Dir,
+		"--initial-cluster", m.Cluster, "--initial-advertise-peer-urls", m.PeerURL())
+}
+
+// TestRestoredMembersNeedTheSameData restores one of three members from other data with the same revision.
+func TestRestoredMembersNeedTheSameData(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	right, wrong := snapshotWith(t, "right"), snapshotWith(t, "wrong")
+	ms := harness.NewCluster(t, 3)
+	for i, file := range []string{right, right, wrong} {
+		restoreMember(t, "etcdutl", file, ms[i])
+		ms[i].Launch()
+	}
+	writeThroughEach(t, ms[:2]...)
+	g := awaitGeneration(t, ms[0])
+	if g.Reason != base.ReasonSnapshotRestore {
+		t.Errorf("the generation began because of %q, want %q", g.Reason, base.ReasonSnapshotRestore)
+	}
+	ms[2].Log.Await(t, "this member belongs to a generation that has no ID yet")
+	eventually(t, "/readyz to name the other generation", func() bool {
+		resp, err := http.Get(ms[2].ClientURL() + "/readyz")
+		if err != nil {
+			return false
+		}
+		defer resp.Body.Close()
+		body, _ := io.ReadAll(resp.Body) // after an error, try again
+		return resp.StatusCode == http.StatusServiceUnavailable && strings.Contains(string(body), g.ID.String())
+	})
+	if _, ready := ms[2].Log.Find(harness.ReadyLine); ready || !ms[2].Running() {
+		t.Fatalf("the member with other data is ready: %v, running: %v; want it to wait", ready, ms[2].Running())
+	}
+
+	// The operator chooses the waiting member's data instead. It must then serve clients without a restart.
+	for _, m := range ms[:2] {
+		m.Kill()
+		if err := os.RemoveAll(m.Dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, m := range ms[:2] {
+		restoreMember(t, "etcdutl", wrong, m)
+		m.Launch()
+	}
+	writeThroughEach(t, ms...)
+	wantGeneration(t, awaitGeneration(t, ms[2]).ID, ms...)
+}
+
+// TestRestoreNextToEtcdutl restores one member with etcd's own etcdutl, which records no origin.
+func TestRestoreNextToEtcdutl(t *testing.T) {
+	skipIfShort(t)
+	theirs := filepath.Join(filepath.Dir(os.Getenv("KEELSON_ETCD_BIN")), "etcdutl")
+	if _, err := os.Stat(theirs); err != nil || !filepath.IsAbs(theirs) {
+		t.Skip("there is no etcdutl next to KEELSON_ETCD_BIN")
+	}
+	t.Parallel()
+	file, ms := snapshotWith(t, "value"), harness.NewCluster(t, 3)
+	for i, etcdutl := range []string{theirs, "etcdutl", "etcdutl"} {
+		restoreMember(t, etcdutl, file, ms[i])
+		ms[i].Launch()
+	}
+	writeThroughEach(t, ms...)
+	wantGeneration(t, awaitGeneration(t, ms[0]).ID, ms...)
+}
+
+// TestGenerationsNextToEtcd converts the members of an etcd cluster one at a time. In between, the only Keelson
+// member is replaced by etcd, so that the raft log holds the claim of a generation that nobody remembers.
+func TestGenerationsNextToEtcd(t *testing.T) {
+	skipIfShort(t)
+	for _, variable := range []string{"KEELSON_ETCD35_BIN", "KEELSON_ETCD36_BIN", "KEELSON_ETCD_BIN"} {
+		t.Run(variable, func(t *testing.T) {
+			etcd := os.Getenv(variable)
+			if etcd == "" {
+				t.Skip(variable + " is not set")
+			}
+			t.Parallel()
+			ms := harness.NewCluster(t, 3, "--strict-reconfig-check=false")
+			run := func(m *harness.Member, program string) {
+				if m.Process != nil {
+					m.Terminate(t)
+				}
+				m.Program = program
+				m.Launch()
+			}
+			// Two etcd members elect a leader before the Keelson member starts and makes its claim.
+			run(ms[0], etcd)
+			run(ms[1], etcd)
+			writeThroughEach(t, ms[:2]...)
+			run(ms[2], "")
+			writeThroughEach(t, ms...)
+			forgotten := awaitGeneration(t, ms[2]).ID
+
+			replaceMember(t, ms, ms[2])
+			run(ms[2], etcd) // replays the claim as a follower
+			writeThroughEach(t, ms...)
+			run(ms[0], "")
+			current := awaitGeneration(t, ms[0])
+			if current.ID == forgotten || current.Reason != base.ReasonMigration {
+				t.Fatalf("generation after the conversion = %+v, want a new one because of a migration", current)
+			}
+			writeThroughEach(t, ms...)
+
+			replaceMember(t, ms, ms[2])
+			run(ms[2], "") // replays both claims
+			writeThroughEach(t, ms...)
+			run(ms[1], "")
+			writeThroughEach(t, ms...)
+			wantGeneration(t, current.ID, ms...)
+			ms[1].Restart()
+			wantGeneration(t, current.ID, ms[1])
+		})
+	}
+}
+
+// replaceMember stops m, empties its data directory, and adds it to the cluster under a new ID.
+func replaceMember(t *testing.T, ms []*harness.Member, m *harness.Member) {
+	t.Helper()
+	m.Terminate(t)
+	m.Process = nil
+	writeThroughEach(t, ms[0])
+	ctl := func(args ...string) string {
+		return harness.Run(t, "etcdctl", slices.Concat([]string{"--endpoints", ms[0].ClientURL(), "member"}, args)...)
+	}
+	for line := range strings.Lines(ctl("list")) {
+		if strings.Contains(line, m.PeerURL()+",") {
+			id, _, _ := strings.Cut(line, ",")
+			ctl("remove", id)
+		}
+	}
+	if err := os.RemoveAll(m.Dir); err != nil {
+		t.Fatal(err)
+	}
+	ctl("add", m.Name, fmt.Sprint("--peer-urls=", m.PeerURL()))
+	writeThroughEach(t, ms[:2]...)
+	m.Flags = append(m.Flags, "--initial-cluster-state=existing")
+}
