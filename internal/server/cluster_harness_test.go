@@ -302,6 +302,14 @@ func (nd lines) ActiveSince(id base.MemberID) (time.Time, bool) {
 	return c.since[id], true
 }
 
+func (nd lines) OtherGeneration(base.MemberID) (string, bool) { return "", false }
+func (nd lines) OwnGeneration() (string, string)              { return "", "" }
+
+// Generation fails, because all members of a test cluster learn the generation from the raft log.
+func (nd lines) Generation(context.Context, string) (peerapi.GenerationReply, error) {
+	return peerapi.GenerationReply{}, errNoTransport
+}
+
 func (nd lines) SnapshotFormat(base.MemberID) string { return transfer.FormatRecords }
 
 // SendSnapshot copies a snapshot to the other member and passes the message to that member's raft.

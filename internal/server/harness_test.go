@@ -159,7 +159,9 @@ func buildFixture(t *testing.T, p plan) *fixture {
 	})
 	cfg := Config{
 		MemberID: p.id, ClusterID: 5, Name: "m", ClientURLs: []string{"http://localhost:2379"},
-		Machine: m, Log: log, WAL: w, Hub: hub, FS: disk, SnapDir: "m/snap",
+		Origin:          base.Origin{Reason: base.ReasonBootstrap},
+		NewGenerationID: func() base.GenerationID { return base.GenerationID(p.id) },
+		Machine:         m, Log: log, WAL: w, Hub: hub, FS: disk, SnapDir: "m/snap",
 		Clock: clk, Logger: zap.NewNop(), Metrics: quiet{}, Start: clk.Now(), Version: "3.7.1", StorageVersion: "3.7.0",
 		ElectionTimeout: time.Second, QuotaBytes: -1, MaxRequestBytes: 1 << 20, ResponseBudget: 1 << 20,
 		SnapshotCount: 1000, SnapshotBytes: 1 << 30, CatchUpEntries: 10, SlowApply: time.Second,

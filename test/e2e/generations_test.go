@@ -177,6 +177,33 @@ func TestGenerationsNextToEtcd(t *testing.T) {
 	}
 }
 
+// TestGenerationSurvivesSnapshotFromEtcd lets the only Keelson member catch up from an etcd leader's snapshot.
+func TestGenerationSurvivesSnapshotFromEtcd(t *testing.T) {
+	skipIfShort(t)
+	etcd := os.Getenv("KEELSON_ETCD36_BIN")
+	if etcd == "" {
+		t.Skip("KEELSON_ETCD36_BIN is not set")
+	}
+	t.Parallel()
+	ms := harness.NewCluster(t, 3, "--snapshot-count=2", "--snapshot-catchup-entries=1")
+	ms[0].Program, ms[1].Program = etcd, etcd
+	for _, m := range ms {
+		m.Launch()
+	}
+	writeThroughEach(t, ms...)
+	keelson := ms[2]
+	want := awaitGeneration(t, keelson).ID
+	keelson.Terminate(t)
+	for range 5 {
+		writeThroughEach(t, ms[:2]...)
+	}
+	keelson.Launch()
+	keelson.Log.Await(t, `"applied snapshot"`)
+	keelson.Kill()
+	keelson.Start()
+	wantGeneration(t, want, keelson)
+}
+
 // replaceMember stops m, empties its data directory, and adds it to the cluster under a new ID.
 func replaceMember(t *testing.T, ms []*harness.Member, m *harness.Member) {
 	t.Helper()

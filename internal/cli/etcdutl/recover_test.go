@@ -81,7 +81,7 @@ func TestRecoverEtcd(t *testing.T) {
 		return stdout
 	}
 	text := ok(
-		"Member a (abc) of a cluster of 3 voters: b c a.\n  data     intact: all files verified\n  newest   revision 11; raft term 2, index 3\n"+
+		"Member a (abc) of a cluster of 3 voters: b c a.\n  data     intact: all files verified\n  newest   revision 11; raft term 2, index 3\n  history  generation unknown\n"+
 			"  others   b http://b:1 not responding\n           c http://c:1 not responding\nThe cluster has lost quorum. If you can restart 1 of b, c, do so",
 		dir,
 	)

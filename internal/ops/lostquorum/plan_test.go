@@ -164,3 +164,22 @@ func TestHashedRevisions(t *testing.T) {
 		}
 	}
 }
+
+// TestSurvivorsOfDifferentHistories checks that a newer survivor of another history is never chosen silently.
+func TestSurvivorsOfDifferentHistories(t *testing.T) {
+	for name, set := range map[string]func(r *Report, n int){
+		"generation":     func(r *Report, n int) { r.Lineage.ID = base.GenerationID(n) },
+		"origin":         func(r *Report, n int) { r.Origin = fmt.Sprint(n) },
+		"first revision": func(r *Report, n int) { r.FirstRevision = int64(n) },
+	} {
+		reports := []Report{reportOf(1, 5, 2, 10), reportOf(2, 5, 3, 50)}
+		set(&reports[0], 1)
+		if p, err := Make(reports, Options{}); err != nil || p.Lineage.ID != reports[0].Lineage.ID {
+			t.Errorf("%s known to one survivor: plan %+v, error %v; want a plan with that survivor's generation", name, p, err)
+		}
+		set(&reports[1], 2)
+		if _, err := Make(reports, Options{}); err == nil || !strings.Contains(err.Error(), "different histories") {
+			t.Errorf("%s differs: Make returned %v, want an error about different histories", name, err)
+		}
+	}
+}
