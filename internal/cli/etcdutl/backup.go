@@ -1,21 +1,22 @@
 package etcdutl
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path"
 	"path/filepath"
-	"strings"
-	"time"
+	"slices"
 
-	"filippo.io/age"
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"keelson/internal/base/safetext"
 	"keelson/internal/base/vfs"
+	"keelson/internal/cli/backuplist"
 	"keelson/internal/ops/backup"
 )
 
@@ -26,190 +27,261 @@ func (u *utl) backupCommand() *cobra.Command {
 		Long: `Reads a repository of automatic backups. The URL is file:///DIRECTORY or
 s3://BUCKET/PREFIX, as in the server's --backup-url. S3 credentials come from
 the AWS_* environment variables, the shared credentials file or the instance
-role.`,
+role.
+
+` + pointHelp,
+		// Without these two fields, a mistyped subcommand would print the help and succeed.
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(u.backupListCommand(), u.backupVerifyCommand(), u.backupRestoreCommand(), u.backupExportCommand())
+	cmd.AddCommand(
+		u.backupKeygenCommand(),
+		u.backupListCommand(),
+		u.backupVerifyCommand(),
+		u.backupRestoreCommand(),
+		u.backupExportCommand(),
+	)
 	return cmd
 }
 
-// The wanted type holds the flags that select a point in time in a backup repository.
-type wanted struct {
-	identity, at string
-	revision     int64
-}
+const pointHelp = `A point is "latest", GENERATION, GENERATION:REVISION or, as "backup list" prints
+it, GENERATION:REVISION@INDEX. --at, --ago and --rev select a point too, and can
+be combined with a GENERATION.`
 
-func (w *wanted) flags(cmd *cobra.Command) {
-	f := cmd.Flags()
-	f.StringVar(&w.identity, "identity", "", "Path to the age identity file that decrypts the backups")
-	f.StringVar(&w.at, "at", "latest", "Time to restore to: a timestamp such as 2026-12-18T20:00:00Z, an offset "+
-		"such as -15m, or latest")
-	f.Int64Var(&w.revision, "revision", 0, "Revision to restore to, instead of --at")
-	cmd.MarkFlagsMutuallyExclusive("at", "revision")
-}
+// keyPath is a flag that names a key file. It rejects the empty string, because an unset shell variable must not
+// turn off the check of the signatures.
+type keyPath string
 
-func (u *utl) openStore(address string) (backup.Store, error) {
-	return backup.OpenStore(address, backup.Outside{FS: u.FS, Clock: u.Clock})
-}
+func (p *keyPath) String() string { return string(*p) }
+func (p *keyPath) Type() string   { return "string" }
 
-// openBackup lists a repository and finds the point in time that w selects.
-func (u *utl) openBackup(ctx context.Context, address string, w wanted) (r *backup.Reader, m backup.Moment, err error) {
-	store, err := u.openStore(address)
-	if err != nil {
-		return nil, m, err
+func (p *keyPath) Set(name string) error {
+	if name == "" {
+		return errors.New("the path is empty")
 	}
-	var ids []age.Identity
-	if w.identity != "" {
-		if ids, err = backup.ReadIdentities(u.FS, w.identity); err != nil {
-			return nil, m, err
+	*p = keyPath(name)
+	return nil
+}
+
+func identityFlag(cmd *cobra.Command, p *keyPath) {
+	cmd.Flags().Var(p, "identity", "Path to the restore key, which decrypts the backups and checks their signatures")
+}
+
+// repository is a backup repository together with its catalog.
+type repository struct {
+	*backup.Repository
+	catalog *backup.Catalog
+	signed  bool // whether a key checks the signatures
+}
+
+// openRepository reads the catalog of a repository. The identity is empty if there is no restore key.
+func (u *utl) openRepository(ctx context.Context, url string, identity keyPath) (*repository, error) {
+	store, err := backup.OpenStore(url, backup.Outside{FS: u.FS, Clock: u.Clock})
+	if err != nil {
+		return nil, err
+	}
+	var key *backup.Key
+	if identity != "" {
+		key, err = backup.ReadRestoreKey(u.FS, string(identity))
+		if err != nil {
+			return nil, err
 		}
 	}
-	if r, err = backup.NewReader(ctx, store, ids); err != nil {
-		return nil, m, err
-	}
-	switch {
-	case w.revision < 0:
-		err = failf(exitArguments, "--revision must be greater than 0")
-	case w.revision > 0:
-		m, err = r.AtRevision(ctx, w.revision)
-	case w.at == "latest":
-		m = r.Latest()
-	default:
-		var when time.Time
-		if when, err = u.timeOf(w.at); err == nil {
-			m, err = r.AtTime(ctx, when)
+	r := &repository{Repository: backup.NewRepository(store, key), signed: key != nil}
+	r.catalog, err = r.Catalog(ctx)
+	return r, err
+}
+
+// selection holds the flags of the commands that read the data at a restore point.
+type selection struct {
+	moment   backuplist.Flags
+	identity keyPath
+	tempDir  string
+}
+
+// register adds the flags to a command. The last argument describes the default of --temp-dir.
+func (s *selection) register(cmd *cobra.Command, defaultTempDir string) {
+	s.moment.Register(cmd.Flags())
+	identityFlag(cmd, &s.identity)
+	cmd.Flags().StringVar(&s.tempDir, "temp-dir", "",
+		"Directory for temporary files, which are encrypted (default: "+defaultTempDir+")")
+}
+
+// openSelection opens the repository and parses the selector in the arguments URL [POINT].
+func (u *utl) openSelection(ctx context.Context, s *selection, args []string) (*repository, backup.Selector, error) {
+	point := ""
+	if len(args) > 1 {
+		point = args[1]
+		if point == "" {
+			return nil, backup.Selector{}, failf(exitArguments, "the restore point is empty; for the newest, use latest")
 		}
 	}
-	return r, m, err
-}
-
-// timeOf reads the value of --at.
-func (u *utl) timeOf(at string) (time.Time, error) {
-	if ago, err := time.ParseDuration(at); err == nil && ago <= 0 {
-		return u.Clock.Now().Add(ago), nil
-	}
-	when, err := time.Parse(time.RFC3339, at)
+	selector, err := s.moment.Selector(point, u.Clock.Now())
 	if err != nil {
-		return when, failf(exitArguments, "--at %q: it must be like 2026-12-18T20:00:00Z, -15m or latest", at)
+		return nil, selector, &failure{exitArguments, err}
 	}
-	return when, nil
+	r, err := u.openRepository(ctx, args[0], s.identity)
+	return r, selector, err
 }
 
-// fetchBackup downloads the state at the moment m into dir. It reports and skips damaged objects, and tries to
-// rebuild the same state from other objects.
-func (u *utl) fetchBackup(
+// resolve finds the restore point of a selector, and prints the warnings about it.
+func (u *utl) resolve(ctx context.Context, r *repository, s backup.Selector) (backup.Resolution, error) {
+	unverified := func(g *backup.Generation) bool { return g.Unverified }
+	if s.Generation == "" && slices.ContainsFunc(r.catalog.Generations, unverified) {
+		// Anyone who can write to the store could add a plaintext generation that claims to replace a signed one.
+		return backup.Resolution{}, backup.ErrKeyNeeded
+	}
+	found, err := r.Resolve(ctx, r.catalog, s, u.Clock.Now())
+	if err != nil {
+		return found, err
+	}
+	for _, warning := range found.Warnings {
+		u.warnf("%s", warning)
+	}
+	if !r.signed {
+		u.warnf(notAuthenticated)
+	}
+	return found, nil
+}
+
+const notAuthenticated = "these backups are not signed, so nothing is authenticated: " +
+	"anyone who can write to the repository could have forged them"
+
+// warnf prints a warning. It escapes the text, which may come from a repository.
+func (u *utl) warnf(format string, args ...any) {
+	fmt.Fprintf(u.Stderr, "Warning: %s\n", safetext.Escape(fmt.Sprintf(format, args...)))
+}
+
+// interruptible is like u.body, but a signal cancels the context and takes effect only after the function has
+// returned, so that the function can remove its temporary files.
+func (u *utl) interruptible(run func(context.Context, []string) error) func(*cobra.Command, []string) error {
+	return u.body(func(ctx context.Context, args []string) error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		if u.HoldSignals != nil {
+			release := u.HoldSignals(cancel)
+			defer release()
+		}
+		return run(ctx, args)
+	})
+}
+
+// tempName returns an unpredictable name for a temporary directory. The parent defaults to TMPDIR.
+func (u *utl) tempName(parent string) (string, error) {
+	parent = filepath.ToSlash(cmp.Or(parent, os.TempDir()))
+	if _, err := u.FS.Stat(parent); err != nil {
+		return "", fmt.Errorf("the directory for temporary files cannot be used: %w", err)
+	}
+	return path.Join(parent, "etcdutl-"+rand.Text()), nil
+}
+
+// withState fetches the state at a restore point into a new directory below tempDir, passes it to the given
+// function, and removes the directory.
+func (u *utl) withState(
 	ctx context.Context,
-	r *backup.Reader,
-	m backup.Moment,
-	dir string,
-) (s *backup.State, damaged []error, err error) {
-	for {
-		s, err := r.Open(ctx, m, u.FS, dir)
-		var damage *backup.DamagedError
-		if !errors.As(err, &damage) {
-			return s, damaged, err
-		}
-		fmt.Fprintf(u.Stderr, "%v; trying to restore without it\n", damage)
-		damaged = append(damaged, damage)
-		r.Skip(damage.Name)
+	r *repository,
+	p backup.Point,
+	tempDir string,
+	use func(*backup.State) error,
+) error {
+	dir, err := u.tempName(tempDir)
+	if err != nil {
+		return err
 	}
+	s, err := r.Open(ctx, p, u.FS, dir)
+	if err != nil {
+		return err
+	}
+	for _, damage := range s.Skipped {
+		u.warnf("%v; the same state was rebuilt from other files", damage)
+	}
+	err = use(s)
+	return errors.Join(err, s.Close())
 }
 
-func momentText(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05.000 UTC") }
+// wantsJSON interprets --write-out for the commands that print either text or JSON.
+func (u *utl) wantsJSON() (bool, error) {
+	if !slices.Contains([]string{"simple", "table", "json"}, u.format) {
+		return false, failf(exitUnsupported, "unsupported output format; use simple or json")
+	}
+	return u.format == "json", nil
+}
 
-func (u *utl) backupVerifyCommand() *cobra.Command {
-	var w wanted
+func (u *utl) backupListCommand() *cobra.Command {
+	var identity keyPath
 	cmd := &cobra.Command{
-		Use:   "verify <url>",
-		Short: "Checks a backup by restoring it to a temporary directory",
-		Long: `Restores a backup to a temporary directory under TMPDIR, reads all of it,
-compares its hash with the recorded hash, and then deletes the directory.`,
+		Use:   "list <url>",
+		Short: "Lists the generations in a repository and what can be restored",
+		Long: `Lists every generation with its bases, restorable periods, gaps and problems. It
+reads only the headers of the files; "backup verify" reads everything. The exit
+code is 1 if there are gaps or problems, or if there are no backups.`,
 		Args: cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error {
-			r, m, err := u.openBackup(ctx, args[0], w)
+			asJSON, err := u.wantsJSON()
 			if err != nil {
 				return err
 			}
-			start := u.Clock.Now()
-			dir := path.Join(filepath.ToSlash(os.TempDir()), fmt.Sprintf("etcdutl-verify-%d", os.Getpid()))
-			s, damaged, err := u.fetchBackup(ctx, r, m, dir)
+			r, err := u.openRepository(ctx, args[0], identity)
 			if err != nil {
-				return errors.Join(append(damaged, err)...)
-			}
-			text, err := verifyState(ctx, s)
-			if err = errors.Join(append(damaged, err, s.Close())...); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(u.Stdout, "restored revision %d into a temporary directory in %.1f s: %s. Removed again.\n",
-				m.Revision, u.Clock.Now().Sub(start).Seconds(), text)
-			return err
+			return backuplist.Write(u.Stdout, r.String(), r.catalog, asJSON)
 		}),
 	}
-	w.flags(cmd)
+	identityFlag(cmd, &identity)
 	return cmd
-}
-
-// verifyState restores a state and compares its hash.
-func verifyState(ctx context.Context, s *backup.State) (text string, err error) {
-	if err := s.TryRestore(ctx); err != nil {
-		return "", err
-	}
-	h, err := historyOf(&s.Content)
-	if err != nil {
-		return "", err
-	}
-	keys, err := h.keep(h.revision)
-	if err != nil {
-		return "", err
-	}
-	text = humanize.Comma(int64(keys.len())) + " keys"
-	if s.Hash.Revision == 0 { // the history of a later base
-		return text, nil
-	}
-	h.compacted = s.Hash.CompactRev
-	sum, err := h.hash(s.Hash.Revision)
-	if err != nil {
-		return "", err
-	}
-	if sum.Hash != s.Hash.Hash {
-		return "", fmt.Errorf(
-			"HashKV of revision %d is %d, but the backup recorded %d",
-			s.Hash.Revision,
-			sum.Hash,
-			s.Hash.Hash,
-		)
-	}
-	return fmt.Sprintf("%s, HashKV %d of revision %d as recorded", text, sum.Hash, s.Hash.Revision), nil
 }
 
 func (u *utl) backupExportCommand() *cobra.Command {
-	var w wanted
+	var s selection
 	var output string
 	cmd := &cobra.Command{
-		Use:   "export <url> -o <filename>",
+		Use:   "export <url> [point] -o <filename>",
 		Short: "Exports a backup as a snapshot file that etcd's tools can read",
-		Args:  cobra.ExactArgs(1),
-		RunE: u.body(func(ctx context.Context, args []string) error {
-			r, m, err := u.openBackup(ctx, args[0], w)
+		Long: `Writes the state at a restore point as an ordinary, unencrypted snapshot, with
+the cluster's own revisions.
+
+` + pointHelp,
+		Args: cobra.RangeArgs(1, 2),
+		RunE: u.interruptible(func(ctx context.Context, args []string) error {
+			if output == "" {
+				return failf(exitArguments, "name the snapshot file with -o")
+			}
+			r, selector, err := u.openSelection(ctx, &s, args)
 			if err != nil {
 				return err
 			}
-			s, _, err := u.fetchBackup(ctx, r, m, output+".parts")
+			found, err := u.resolve(ctx, r, selector)
 			if err != nil {
 				return err
 			}
-			if err := errors.Join(u.writeSnapshot(ctx, s, output), s.Close()); err != nil {
+			tempDir := cmp.Or(s.tempDir, filepath.Dir(output))
+			err = u.withState(ctx, r, found.Point, tempDir, func(state *backup.State) error {
+				return u.writeSnapshot(ctx, state, output)
+			})
+			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(u.Stdout, "%s has revision %d, written %s\n", output, m.Revision, momentText(m.Time))
+			_, err = fmt.Fprintf(u.Stdout, "Exported %s to %s, which is not encrypted.\n%s\n",
+				found.Point, output, describePoint(found))
 			return err
 		}),
 	}
-	w.flags(cmd)
+	s.register(cmd, "that of the snapshot file")
 	cmd.Flags().StringVarP(&output, "output", "o", "", "Path of the snapshot file to write")
-	if err := cmd.MarkFlagRequired("output"); err != nil {
-		panic(err) // the flag is defined above
-	}
 	return cmd
+}
+
+// describePoint says when the cluster was at a restore point, and what came later.
+func describePoint(found backup.Resolution) string {
+	later := fmt.Sprintf("%d later revisions are left out", found.Newer)
+	switch found.Newer {
+	case 0:
+		later = "its generation has no later revisions in the backups"
+	case 1:
+		later = "1 later revision is left out"
+	}
+	return fmt.Sprintf("This is the state of %s; %s.", found.Time, later)
 }
 
 // writeSnapshot writes s to a file in the format of `etcdctl snapshot save`.
@@ -219,150 +291,4 @@ func (u *utl) writeSnapshot(ctx context.Context, s *backup.State, name string) e
 		return err
 	}
 	return vfs.Replace(u.FS, f, name, s.WriteSnapshot(ctx, io.NewOffsetWriter(f, 0)))
-}
-
-func (u *utl) backupListCommand() *cobra.Command {
-	return &cobra.Command{
-		Use:   "list <url>",
-		Short: "Lists the backups and the time range they cover",
-		Args:  cobra.ExactArgs(1),
-		RunE: u.body(func(ctx context.Context, args []string) error {
-			show, err := u.printer()
-			if err != nil {
-				return err
-			}
-			l, err := u.listBackups(ctx, args[0])
-			if err != nil {
-				return err
-			}
-			return show(l)
-		}),
-	}
-}
-
-// backupList is the result of `backup list`.
-type backupList struct {
-	Repository string       `json:"repository"`
-	Since      time.Time    `json:"since"` // any later moment can be restored, except in the gaps
-	Until      time.Time    `json:"until"`
-	Revision   int64        `json:"revision"` // at Until
-	Gaps       []backupGap  `json:"gaps"`
-	Bases      []backupBase `json:"bases"`
-	LogFiles   int          `json:"log_files"`
-	LogBytes   int64        `json:"log_bytes"`
-}
-
-type backupGap struct {
-	Start time.Time `json:"start"`
-	End   time.Time `json:"end"`
-	From  int64     `json:"from"`
-	To    int64     `json:"to"`
-}
-
-type backupBase struct {
-	Name string `json:"name"`
-	backup.Manifest
-}
-
-func (u *utl) listBackups(ctx context.Context, address string) (l backupList, err error) {
-	store, err := u.openStore(address)
-	if err != nil {
-		return l, err
-	}
-	r, err := backup.NewReader(ctx, store, nil)
-	if err != nil {
-		return l, err
-	}
-	latest := r.Latest()
-	l = backupList{
-		Repository: store.String(),
-		Since:      r.Oldest(),
-		Until:      latest.Time,
-		Revision:   latest.Revision,
-		LogFiles:   len(r.Logs),
-	}
-	for _, g := range r.Gaps {
-		l.Gaps = append(l.Gaps, backupGap{g.Start, g.End, g.From, g.To})
-	}
-	for _, f := range r.Logs {
-		l.LogBytes += f.Bytes
-	}
-	for _, b := range r.Bases {
-		m, err := backup.ReadManifest(ctx, store, b)
-		if err != nil {
-			return l, err
-		}
-		l.Bases = append(l.Bases, backupBase{b.Name, m})
-	}
-	return l, nil
-}
-
-func (l backupList) table() (header, row []string) {
-	return []string{"REPOSITORY", "BASES", "LOG FILES", "SINCE", "UNTIL", "REVISION", "GAPS"}, []string{
-		l.Repository,
-		fmt.Sprint(len(l.Bases)),
-		fmt.Sprint(l.LogFiles),
-		momentText(l.Since),
-		momentText(l.Until),
-		fmt.Sprint(l.Revision),
-		fmt.Sprint(len(l.Gaps)),
-	}
-}
-
-// lines returns the list in the simple output format.
-func (l backupList) lines() string {
-	var b strings.Builder
-	for _, m := range l.Bases {
-		fmt.Fprintf(
-			&b,
-			"base  %s  revision %d  %s  verified: %s\n",
-			momentText(m.Time),
-			m.Revision,
-			humanize.Bytes(uint64(m.StoredBytes)),
-			strings.Join(m.Verified, ", "),
-		)
-	}
-	fmt.Fprintf(&b, "%d log files, %s\n", l.LogFiles, humanize.Bytes(uint64(l.LogBytes)))
-	if l.LogFiles == 0 {
-		b.WriteString("only the states of the bases can be restored\n")
-	} else {
-		fmt.Fprintf(
-			&b,
-			"any moment since %s can be restored, up to %s, revision %d\n",
-			momentText(l.Since),
-			momentText(l.Until),
-			l.Revision,
-		)
-	}
-	for _, g := range l.Gaps {
-		fmt.Fprintf(&b, "gap   %s to %s, revisions %d to %d\n", momentText(g.Start), momentText(g.End), g.From, g.To)
-	}
-	return b.String()
-}
-
-func (l backupList) fields() []field {
-	all := []field{
-		{
-			"Repository",
-			l.Repository,
-		},
-		{"Since", momentText(l.Since)},
-		{"Until", momentText(l.Until)},
-		{"Revision", l.Revision},
-		{"LogFiles", l.LogFiles},
-		{"LogBytes", l.LogBytes},
-	}
-	for _, m := range l.Bases {
-		all = append(
-			all,
-			field{"Base", m.Name},
-			field{"BaseRevision", m.Revision},
-			field{"StoredBytes", m.StoredBytes},
-			field{"HashKV", m.HashKV},
-		)
-	}
-	for _, g := range l.Gaps {
-		all = append(all, field{"GapStart", momentText(g.Start)}, field{"GapEnd", momentText(g.End)})
-	}
-	return all
 }

@@ -7,7 +7,7 @@
 //	defrag             frees the space of dead records
 //	migrate            checks whether a data directory is compatible with a version
 //	adopt              converts an etcd data directory to Keelson's format
-//	backup             lists, verifies, restores and exports automatic backups
+//	backup             lists, verifies, restores and exports automatic backups, and creates their keys
 //	verify             checks every byte of a data directory or snapshot
 //	du                 shows which keys use the most space
 //	dump               prints each record as text

@@ -18,6 +18,10 @@ func (u *utl) logger() *zap.Logger {
 		EncodeTime: zapcore.RFC3339TimeEncoder, EncodeDuration: zapcore.StringDurationEncoder,
 		EncodeCaller: zapcore.ShortCallerEncoder,
 	})
-	core := zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(u.Stderr)), zapcore.InfoLevel)
+	level := zapcore.InfoLevel
+	if u.quiet {
+		level = zapcore.WarnLevel
+	}
+	core := zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(u.Stderr)), level)
 	return zap.New(core, zap.AddCaller(), zap.WithClock(clock.ForLogs(u.Clock)))
 }

@@ -116,6 +116,7 @@ type utl struct {
 	Outside
 	format  string
 	timeout time.Duration // how long to wait for locks; 0 means no limit
+	quiet   bool          // whether to leave out the informational log lines that etcd's etcdutl prints
 	began   bool          // whether the command line was valid
 
 	encryptionKey string           // --encryption-key

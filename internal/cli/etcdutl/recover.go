@@ -17,7 +17,6 @@ import (
 	"keelson/internal/base/texttable"
 	"keelson/internal/base/vfs"
 	"keelson/internal/ops/adopt"
-	"keelson/internal/ops/backup"
 	"keelson/internal/ops/lostquorum"
 	"keelson/internal/state/membership"
 	"keelson/internal/storage/datadir"
@@ -288,7 +287,8 @@ func (o outlook) lines() string {
 }
 
 func (r *recovering) planCommand() *cobra.Command {
-	var out, backupURL, identity string
+	var out, backupURL string
+	var identity keyPath
 	var oldData bool
 	cmd := &cobra.Command{
 		Use:   "plan <report>...",
@@ -305,19 +305,21 @@ func (r *recovering) planCommand() *cobra.Command {
 					return err
 				}
 			}
-			o := lostquorum.Options{Now: r.Clock.Now(), Raise: revisionBump, AcceptOldData: oldData}
-			if backupURL != "" {
-				if o.Backup, err = r.newestBackup(ctx, backupURL, identity, reports[0].Cluster); err != nil {
+			o := lostquorum.Options{Now: r.Clock.Now(), AcceptOldData: oldData}
+			p, err := lostquorum.Make(reports, o)
+			if err == nil && backupURL != "" {
+				if err := r.addBackup(ctx, &o, p, backupURL, identity); err != nil {
 					return err
 				}
+				p, err = lostquorum.Make(reports, o)
 			}
-			p, err := lostquorum.Make(reports, o)
 			var unneeded *lostquorum.NotNeededError
 			switch {
 			case errors.As(err, &unneeded):
 				return &failure{exitNotNeeded, err}
-			case errors.Is(err, lostquorum.ErrNoData) && o.Backup != nil:
-				return fmt.Errorf("%w\n  etcdutl backup restore %s --data-dir DIR", err, backupURL)
+			case errors.Is(err, lostquorum.ErrNoData) && backupURL != "":
+				return fmt.Errorf("%w\n  etcdutl backup restore %s --name NAME --data-dir DIR", err,
+					shellLine([]string{backupURL}))
 			case err != nil:
 				return err
 			}
@@ -341,7 +343,7 @@ func (r *recovering) planCommand() *cobra.Command {
 		"",
 		"URL of the cluster's backup repository, which is used if it is newer than all survivors",
 	)
-	f.StringVar(&identity, "identity", "", "Path to the age identity file that decrypts the backups")
+	identityFlag(cmd, &identity)
 	f.BoolVar(
 		&oldData,
 		"accept-old-data",
@@ -363,22 +365,6 @@ func (u *utl) readJSON(name string, to any) error {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	return nil
-}
-
-// newestBackup returns the newest restorable state in a repository, which must belong to the given cluster.
-func (u *utl) newestBackup(ctx context.Context, url, identity, cluster string) (*lostquorum.Backup, error) {
-	store, err := u.openStore(url)
-	if err != nil {
-		return nil, err
-	}
-	if of, err := backup.ClusterOf(ctx, store); err != nil || of != cluster {
-		return nil, errors.Join(
-			err,
-			fmt.Errorf("%s has backups of cluster %q, but the survivors belong to cluster %s", url, of, cluster),
-		)
-	}
-	_, m, err := u.openBackup(ctx, url, wanted{identity: identity, at: "latest"})
-	return &lostquorum.Backup{URL: url, Revision: m.Revision}, err
 }
 
 // planResult prints a plan.

@@ -27,7 +27,7 @@ import (
 
 func (r *recovering) applyCommand() *cobra.Command {
 	var yes bool
-	var identity string
+	var identity keyPath
 	cmd := &cobra.Command{
 		Use:   "apply <plan> <data-dir>",
 		Short: "Applies a recovery plan to the data directory of a stopped survivor",
@@ -61,8 +61,7 @@ If the command is interrupted, run it again with the same plan to resume.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "Do not ask for confirmation")
-	cmd.Flags().StringVar(&identity, "identity", "", "Path to the age identity file, if the plan uses an encrypted "+
-		"backup")
+	identityFlag(cmd, &identity)
 	return cmd
 }
 
@@ -70,7 +69,7 @@ If the command is interrupted, run it again with the same plan to resume.`,
 type application struct {
 	*recovering
 	plan     lostquorum.Plan
-	identity string
+	identity keyPath
 	final    datadir.Dirs
 	own      string // member ID of the directory
 }
@@ -194,10 +193,10 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 		ClusterID: membership.NewClusterID([]base.MemberID{first.ID}),
 		Members:   []membership.Member{first},
 	}
-	r := restoration{bump: uint64(a.plan.Raise), origin: base.Origin{
+	r := restoration{start: a.plan.NewRevision, origin: base.Origin{
 		Reason: base.ReasonRecover, Parent: a.plan.Lineage.ID, BranchRevision: a.plan.NewRevision - a.plan.Raise,
 	}}
-	if err := a.restoreInto(ctx, building, r, plan, a.source(s)); err != nil {
+	if err := a.restoreInto(ctx, building, r, plan, a.source(s, r)); err != nil {
 		return errors.Join(err, a.FS.RemoveAll(building.Member), a.FS.RemoveAll(building.WAL))
 	}
 	for _, dir := range []string{building.Checkpoints, building.Member, a.final.Data, path.Dir(building.WAL)} {
@@ -209,8 +208,7 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 }
 
 // source returns an importer for the survivor's state, or for the backup that the plan names.
-func (a *application) source(s survivor) importer {
-	r := restoration{bump: uint64(a.plan.Raise)}
+func (a *application) source(s survivor, r restoration) importer {
 	return func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error) {
 		if a.plan.Backup == nil {
 			c, bytes, err := s.Content(config.Version)
@@ -219,11 +217,7 @@ func (a *application) source(s survivor) importer {
 			}
 			return a.importContent(ctx, p, c, bytes, r, plan)
 		}
-		from, m, err := a.openBackup(ctx, a.plan.Backup.URL, wanted{identity: a.identity, revision: a.plan.Backup.Revision})
-		if err != nil {
-			return nil, err
-		}
-		return a.importBackup(ctx, from, m, p, r, plan)
+		return a.importBackup(ctx, p, r, plan)
 	}
 }
 
@@ -280,7 +274,7 @@ func (a *application) result() applied {
 	out := applied{NewCluster: p.NewCluster, Former: a.final.WithSuffix(a.formerSuffix()).Member}
 	if a.final.HasCheckpoint(a.FS) {
 		out.Member = p.Survivor.Name
-		out.Next = append(out.Next, "start "+p.Survivor.Name+" with its usual flags, but a different --backup-url")
+		out.Next = append(out.Next, "start "+p.Survivor.Name+" with its usual flags")
 	} else {
 		out.Next = append(out.Next, "wait until "+p.Survivor.Name+" is running")
 	}

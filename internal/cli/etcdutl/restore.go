@@ -31,6 +31,8 @@ type restoration struct {
 	name, cluster, token, advertised string
 	skipHash, markCompacted          bool
 	bump, mapSize                    uint64
+	// start, if positive, is the revision at which the new cluster starts. It is used instead of the bump.
+	start int64
 	// origin says why the new generation begins. Callers set its Reason, Parent and BranchRevision.
 	origin base.Origin
 }
@@ -59,7 +61,7 @@ snapshot.`,
 			)
 		}),
 	}
-	r.memberFlags(cmd, "etcd-cluster")
+	r.memberFlags(cmd)
 	f := cmd.Flags()
 	f.BoolVar(
 		&r.skipHash,
@@ -84,7 +86,7 @@ snapshot.`,
 }
 
 // memberFlags adds the flags that describe the new member.
-func (r *restoration) memberFlags(cmd *cobra.Command, token string) {
+func (r *restoration) memberFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&r.dataDir, "data-dir", "", "Path to the output data directory")
 	f.StringVar(&r.walDir, "wal-dir", "", "Path to the WAL directory (default: inside --data-dir)")
@@ -97,7 +99,7 @@ func (r *restoration) memberFlags(cmd *cobra.Command, token string) {
 	f.StringVar(
 		&r.token,
 		"initial-cluster-token",
-		token,
+		"etcd-cluster",
 		"Initial cluster token of the restored cluster",
 	)
 	f.StringVar(
@@ -117,7 +119,7 @@ func (r *restoration) memberFlags(cmd *cobra.Command, token string) {
 // importer builds the state of a new member.
 type importer func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error)
 
-// restore creates the directory of a member from a snapshot or another source:
+// restore creates the directory of a member from a snapshot:
 //
 //	<data-dir>/member.restoring/   while the member is being built
 //	<data-dir>/member/             its final name, once all files are durable
@@ -146,20 +148,27 @@ func (u *utl) restore(ctx context.Context, source string, r restoration, load im
 		zap.Uint64("initial-memory-map-size", r.mapSize),
 	}
 	lg.Info("restoring snapshot", where...)
-	_, statErr := u.FS.Stat(r.dataDir)
-	building := final.WithSuffix(restoringSuffix)
-	if err := u.restoreInto(ctx, building, r, plan, load); err != nil {
-		err = errors.Join(err, u.FS.RemoveAll(building.Member), u.FS.RemoveAll(building.WAL))
-		if errors.Is(statErr, fs.ErrNotExist) {
-			err = errors.Join(err, u.FS.RemoveAll(r.dataDir))
-		}
-		return err
-	}
-	if err := u.putInPlace(building, final); err != nil {
+	err = u.buildMember(final, func(building datadir.Dirs) error { return u.restoreInto(ctx, building, r, plan, load) })
+	if err != nil {
 		return err
 	}
 	lg.Info("restored snapshot", where...)
 	return nil
+}
+
+// buildMember lets the given function build a member under a temporary name, and then renames the member. If the
+// function fails, its files are removed.
+func (u *utl) buildMember(final datadir.Dirs, build func(building datadir.Dirs) error) error {
+	_, statErr := u.FS.Stat(final.Data)
+	building := final.WithSuffix(restoringSuffix)
+	if err := build(building); err != nil {
+		err = errors.Join(err, u.FS.RemoveAll(building.Member), u.FS.RemoveAll(building.WAL))
+		if errors.Is(statErr, fs.ErrNotExist) {
+			err = errors.Join(err, u.FS.RemoveAll(final.Data))
+		}
+		return err
+	}
+	return u.putInPlace(building, final)
 }
 
 // restoringSuffix marks an incomplete directory.
@@ -339,12 +348,35 @@ func (u *utl) importContent(
 	if u.keys, err = u.newKeys(ctx, p, true); err != nil {
 		return nil, err
 	}
+	if r.start > 0 {
+		c = new(startingAt(*c, r.start))
+	}
 	u.logger().Info("Trimming membership information from the backend...")
 	bar := u.progress("restoring", bytes)
 	defer bar.end()
 	return transfer.Import(ctx, transfer.Options{FS: u.FS, Keys: u.keys, StateDir: p.Member}, c, transfer.Edit{
 		Applied: base.Index(len(plan.Members)), Term: restoredTerm, Members: plan.Members, Bump: int64(r.bump),
 	}, bar.add)
+}
+
+// startingAt returns the content with its revision raised to the given one, and all earlier revisions marked as
+// compacted. It adds the same record as transfer.Edit.Bump. A bump would not do, because it counts from the last
+// record, which a compaction may have removed.
+func startingAt(c etcddb.Content, revision int64) etcddb.Content {
+	records := c.Records
+	c.ScheduledRev = revision
+	c.Records = func(yield func(base.Revision, bool, []byte) bool) error {
+		more := true
+		err := records(func(rev base.Revision, tombstone bool, payload []byte) bool {
+			more = yield(rev, tombstone, payload)
+			return more
+		})
+		if err == nil && more {
+			yield(base.Revision{Main: revision}, false, nil)
+		}
+		return err
+	}
+	return c
 }
 
 // hasDigest uses a snapshot's length to check that the file ends with a digest. If the skip argument is true,

@@ -13,15 +13,16 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/vfs"
+	"keelson/internal/ops/backup"
 	"keelson/internal/state/membership"
 )
 
 // Options configures Make.
 type Options struct {
 	Now time.Time
-	// Raise is added to the revision, so that clients never see the revision decrease, even if writes were lost.
-	Raise int64
-	// Backup, if not nil, is the newest state of the cluster's backups.
+	// MinRevision is the lowest revision at which the new cluster may start; see backup.Catalog.StartRevision.
+	MinRevision int64
+	// Backup, if not nil, is the newest state in the backups. It is ignored unless it is of the survivors' generation.
 	Backup *Backup
 	// AcceptOldData permits the data of a member that was removed from the cluster earlier.
 	AcceptOldData bool
@@ -29,9 +30,15 @@ type Options struct {
 
 // Backup identifies a state in a backup repository.
 type Backup struct {
-	URL      string `json:"url"`
-	Revision int64  `json:"revision"`
+	URL        string            `json:"url"`
+	Generation base.GenerationID `json:"generation"`
+	Revision   int64             `json:"revision"`
+	Index      base.Index        `json:"index"`
+	Signed     bool              `json:"signed"` // whether reading it needs the restore key
 }
+
+// isOf reports whether there is a backup and it is known to be of the given generation.
+func (b *Backup) isOf(id base.GenerationID) bool { return b != nil && id != 0 && b.Generation == id }
 
 // Plan describes the recovery of a cluster. The same plan is applied on all survivors.
 type Plan struct {
@@ -55,7 +62,7 @@ type Plan struct {
 	KeptRevision int64 `json:"kept_revision"`
 	Voters       int   `json:"voters"`       // number of voters in the lost cluster
 	LostVoters   int   `json:"lost_voters"`  // number of voters with no report or with a damaged raft log
-	Raise        int64 `json:"raise"`        // see Options
+	Raise        int64 `json:"raise"`        // how far NewRevision is above the revision of the data
 	NewRevision  int64 `json:"new_revision"` // the first write gets a higher revision than this
 	// Backup, if not nil, is newer than the survivor's data and replaces it.
 	Backup *Backup `json:"backup,omitempty"`
@@ -138,7 +145,7 @@ func Make(reports []Report, o Options) (*Plan, error) {
 	}
 	p := &Plan{
 		Version: ReportVersion, Made: o.Now.UTC().Truncate(time.Second), Cluster: newest.Cluster, Survivor: newest.survived(),
-		KeptRevision: newest.CommittedRevision, Raise: o.Raise, Differ: differ, NothingLost: !newest.Removed,
+		KeptRevision: newest.CommittedRevision, Differ: differ, NothingLost: !newest.Removed,
 	}
 	committed := newest.Committed
 	for _, r := range agreeing {
@@ -161,15 +168,18 @@ func Make(reports []Report, o Options) (*Plan, error) {
 	last := newest.Revision
 	if p.NothingLost {
 		p.KeptRevision = last
-	} else if o.Backup != nil && o.Backup.Revision > last {
+	} else if o.Backup.isOf(p.Lineage.ID) && o.Backup.Revision > last {
 		p.Backup, p.KeptRevision, last = o.Backup, o.Backup.Revision, o.Backup.Revision
 	}
-	p.NewRevision = last + o.Raise
+	p.NewRevision = max(backup.StartRevision(last, o.Now), o.MinRevision)
 	for _, r := range reports {
+		// Clients may also have seen the revisions of the survivors whose data is not used.
+		p.NewRevision = max(p.NewRevision, backup.StartRevision(r.Revision, o.Now))
 		if r.Member != newest.Member {
 			p.Others = append(p.Others, r.survived())
 		}
 	}
+	p.Raise = p.NewRevision - last
 	slices.SortStableFunc(
 		p.Others,
 		func(a, b Survived) int { return -cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index)) },

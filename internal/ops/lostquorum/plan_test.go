@@ -53,6 +53,10 @@ func TestMake(t *testing.T) {
 	rebuilt := func(r *Report) { r.Data = Rebuilt }
 	damaged := func(r *Report) { r.Data = Damaged }
 	removed := func(r *Report) { r.Removed = true }
+	known := func(r *Report) { r.Lineage.ID = 7 }
+	backupOf := func(id base.GenerationID, revision int64) Options {
+		return Options{Backup: &Backup{Generation: id, Revision: revision}}
+	}
 	for _, c := range []struct {
 		name    string
 		reports []Report
@@ -76,9 +80,11 @@ func TestMake(t *testing.T) {
 		{"removed", []Report{with(reportOf(1, 3, 1, 9), removed)}, Options{}, "m1 was removed from the cluster"},
 		{"removed, accepted", []Report{with(reportOf(1, 3, 1, 9), removed)}, Options{AcceptOldData: true}, "- m1 8"},
 		{"one removed", []Report{with(reportOf(1, 3, 2, 9), removed), reportOf(2, 3, 1, 9)}, Options{AcceptOldData: true}, "- m2 8"},
-		{"newer backup", []Report{reportOf(1, 3, 1, 9)}, Options{Backup: &Backup{Revision: 20}}, "- m1 20 backup"},
-		{"older backup", []Report{reportOf(1, 3, 1, 9)}, Options{Backup: &Backup{Revision: 9}}, "- m1 8"},
-		{"backup without need", []Report{reportOf(1, 4, 1, 9), reportOf(2, 4, 1, 9)}, Options{Backup: &Backup{Revision: 20}}, "= m1 9"},
+		{"newer backup", []Report{with(reportOf(1, 3, 1, 9), known)}, backupOf(7, 20), "- m1 20 backup"},
+		{"older backup", []Report{with(reportOf(1, 3, 1, 9), known)}, backupOf(7, 9), "- m1 8"},
+		{"backup of another generation", []Report{with(reportOf(1, 3, 1, 9), known)}, backupOf(8, 20), "- m1 8"},
+		{"backup and unknown generation", []Report{reportOf(1, 3, 1, 9)}, backupOf(0, 20), "- m1 8"},
+		{"backup without need", []Report{with(reportOf(1, 4, 1, 9), known), reportOf(2, 4, 1, 9)}, backupOf(7, 20), "= m1 9"},
 		{"other data, smaller group", []Report{
 			with(reportOf(1, 7, 2, 9), hashed(5, 1)), with(reportOf(2, 7, 1, 8), hashed(5, 2)),
 			with(reportOf(3, 7, 1, 9), hashed(5, 2)),
@@ -102,7 +108,7 @@ func TestMake(t *testing.T) {
 		{"a later format", []Report{with(reportOf(1, 5, 1, 9), func(r *Report) { r.Version++ })}, Options{}, "has version 2"},
 		{"another file", []Report{{}}, Options{}, "is not a report"},
 	} {
-		c.options.Raise = 1000
+		c.options.MinRevision = 5e9
 		p, err := Make(c.reports, c.options)
 		got := fmt.Sprint(err)
 		if err == nil {
@@ -114,7 +120,7 @@ func TestMake(t *testing.T) {
 			if p.Differ != nil {
 				got += " differ " + strings.Join(p.Differ, " ")
 			}
-			if p.NewRevision != last+1000 || len(p.Others) != len(c.reports)-1 ||
+			if p.NewRevision != 5e9 || p.Raise != 5e9-last || len(p.Others) != len(c.reports)-1 ||
 				len(p.Join) != len(p.Survivor.survivorsOf(c.reports))-1 {
 				t.Errorf("%s: inconsistent plan: %+v", c.name, p)
 			}
