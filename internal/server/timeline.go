@@ -14,6 +14,24 @@ import (
 // SectionTimes names the optional checkpoint section that holds the Timeline.
 const SectionTimes = "times"
 
+// maxNotePause is the longest pause between two points after which the member trusts its revision to be current.
+const maxNotePause = 5 * timeline.Step
+
+// catchesUp waits until the member has applied everything that is committed, and reports whether it has. Unlike
+// Linearize, it does not count or log a failure, because no client is waiting.
+func (s *Server) catchesUp() bool {
+	if s.linearNow() {
+		return true
+	}
+	r := s.reads.Join()
+	select {
+	case <-r.Done():
+		return r.Err() == nil
+	case <-s.life.Done():
+		return false
+	}
+}
+
 // noteRevisions fills the Timeline until the server stops.
 func (s *Server) noteRevisions() {
 	select {
@@ -23,8 +41,18 @@ func (s *Server) noteRevisions() {
 	}
 	t := s.cfg.Clock.NewTicker(timeline.Step)
 	defer t.Stop()
+	var last time.Time
 	for {
-		s.cfg.Guard.Run("timeline", func() { s.times.Note(s.cfg.Clock.Now(), s.revision()) })
+		s.cfg.Guard.Run("timeline", func() {
+			// A member that was paused or cut off has a stale revision, which must not be given the current time.
+			interrupted := !last.IsZero() && s.cfg.Clock.Now().Sub(last) > maxNotePause
+			if !last.IsZero() && !s.HasLeader() || interrupted && !s.catchesUp() {
+				return
+			}
+			revision := s.revision()
+			last = s.cfg.Clock.Now() // after the revision, so that a time never selects a later write
+			s.times.Note(last, revision)
+		})
 		select {
 		case <-t.C():
 		case <-s.life.Done():

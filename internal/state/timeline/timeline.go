@@ -12,9 +12,15 @@ import (
 
 const (
 	// Step is the time between two calls of Note.
-	Step = 10 * time.Second
+	Step = 200 * time.Millisecond
 	// kept is how long a point is retained.
 	kept = 24 * time.Hour
+
+	// When a Timeline has maxPoints, the points that are older than recent are thinned to one per coarseStep.
+	// That leaves fewer than 12,000.
+	maxPoints  = 16_000
+	recent     = 10 * time.Minute
+	coarseStep = 10 * time.Second
 )
 
 // Point records that the store's current revision at Time was Revision.
@@ -29,25 +35,58 @@ type Timeline struct {
 	points []Point // in ascending order of both time and revision
 }
 
-// Note adds a point. It drops earlier points that contradict it, which happens if the clock was set
-// back or an older snapshot was installed.
+// Note adds a point. The caller must read the clock after the revision, so that the point never includes a write
+// that was sent after its time.
+//
+// If the clock was set back, some times occur twice. The Timeline then has no points within that period, so it
+// reports a wide range of revisions for those times instead of a wrong one.
 func (t *Timeline) Note(now time.Time, revision int64) {
-	now = now.Truncate(time.Millisecond)
+	now = time.UnixMilli(now.Add(time.Millisecond - 1).UnixMilli())
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	end := len(t.points)
-	for end > 0 && (t.points[end-1].Revision > revision || !t.points[end-1].Time.Before(now)) {
-		end--
+	// A higher revision comes from a state that has been replaced. A time that is more than a day ahead comes from
+	// a wrong clock, and must not block the Timeline until the clock gets there.
+	t.dropLast(func(p Point) bool { return p.Revision > revision || p.Time.Sub(now) > kept })
+	if n := len(t.points); n > 0 && !t.points[n-1].Time.Before(now) {
+		latest := t.points[n-1].Time
+		t.dropLast(func(p Point) bool { return !p.Time.Before(now.Add(-Step)) })
+		t.points = append(t.points, Point{latest, revision})
+		return
 	}
 	first := 0
-	for first < end-1 && now.Sub(t.points[first+1].Time) > kept {
+	for first < len(t.points)-1 && now.Sub(t.points[first+1].Time) > kept {
 		first++
 	}
-	t.points = append(slices.Delete(t.points[:end], 0, first), Point{now, revision})
+	t.points = append(t.points[first:], Point{now, revision})
 	// For a period without writes, the first and the last point are enough.
 	if n := len(t.points); n > 2 && t.points[n-3].Revision == revision && t.points[n-2].Revision == revision {
 		t.points = slices.Delete(t.points, n-2, n-1)
 	}
+	if len(t.points) >= maxPoints {
+		t.thin(now.Add(-recent))
+	}
+}
+
+// dropLast removes points from the end for as long as they match.
+func (t *Timeline) dropLast(match func(Point) bool) {
+	for len(t.points) > 0 && match(t.points[len(t.points)-1]) {
+		t.points = t.points[:len(t.points)-1]
+	}
+}
+
+// thin keeps only the first point of each coarseStep before the given time, and the last point before a pause, which
+// would otherwise be dated by the end of the pause.
+func (t *Timeline) thin(before time.Time) {
+	step := func(p Point) time.Time { return p.Time.Truncate(coarseStep) }
+	left := []Point{t.points[0]}
+	for i := 1; i < len(t.points); i++ {
+		p := t.points[i]
+		beginsPause := i == len(t.points)-1 || step(t.points[i+1]).Sub(step(p)) > coarseStep
+		if !p.Time.Before(before) || beginsPause || !step(p).Equal(step(t.points[i-1])) {
+			left = append(left, p)
+		}
+	}
+	t.points = left
 }
 
 // At returns the last point at or before the given time. If the Timeline begins later, At returns false
