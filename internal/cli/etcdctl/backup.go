@@ -40,7 +40,8 @@ func (c *ctl) backupCommand() *cobra.Command {
 			return backupCheck{endpoint, r.GetUrl()}, err
 		}, func(all []backupCheck) error { return c.out.print(backupCheckResult(all)) })
 	check.Flags().BoolVar(&cluster, "cluster", false, "use the client URLs of all members")
-	return group("backup <subcommand>", "Automatic backup related commands", status, now, check)
+	return c.strictGroup("backup <subcommand>", "Automatic backup related commands",
+		status, now, check, c.backupListCommand())
 }
 
 // backups holds the backup status that one member reported, preferably the member that takes the backups.

@@ -71,6 +71,9 @@ var formatMatrix = []struct{ formats, line string }{
 	{"sjp", "backup now"},
 	{"sj", "backup check"},
 	{"sj", "undo alpha --rev 3 --dry-run"},
+	{"sj", "history alpha"},
+	{"fixed", "backup list --url none"}, // rejected because the URL is invalid
+	{"any", "backup"},
 	{"any", "version"},
 	{"any", "completion bash"},
 	{"any", "options"},

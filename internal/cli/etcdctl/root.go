@@ -56,7 +56,7 @@ func (c *ctl) rootCommand() *cobra.Command {
 		}
 	}
 	add(groupKV, c.getCommand(), c.putCommand(), c.delCommand(), c.txnCommand(),
-		c.watchCommand(), c.compactionCommand(), c.leaseCommand(), c.undoCommand())
+		c.watchCommand(), c.compactionCommand(), c.leaseCommand(), c.undoCommand(), c.historyCommand())
 	add(
 		groupCluster,
 		c.memberCommand(),
@@ -106,6 +106,14 @@ func (c *ctl) command(use, short string, body func(cmd *cobra.Command, args []st
 func group(use, short string, commands ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short}
 	cmd.AddCommand(commands...)
+	return cmd
+}
+
+// strictGroup is like group, but fails if the subcommand is unknown. The groups that etcd has must succeed instead.
+func (c *ctl) strictGroup(use, short string, commands ...*cobra.Command) *cobra.Command {
+	cmd := group(use, short, commands...)
+	cmd.Args = cobra.NoArgs
+	cmd.RunE = c.run(func(cmd *cobra.Command, _ []string) error { return cmd.Help() })
 	return cmd
 }
 

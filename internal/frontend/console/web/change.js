@@ -56,7 +56,7 @@ export function Put({ path = '', revision = 0, lease, close }) {
   const word = value.replace(/[\\\n\t]/g, c => '\\x' + c.charCodeAt(0).toString(16).padStart(2, '0'))
   return html`<${Change} title=${revision ? html`Edit <${Key} text=${lastPart(key)} max="40" />` : 'New key'} verb="Save" close=${close}
     path="put" request=${{ key, value, revision }} ready=${revision ? 'text' in old && value !== old.text : key !== ''}
-    command=${etcdctl('put', [key, word], lease ? '--ignore-lease' : '')} done=${answer => undo('Written', answer, key, !revision ? '--delete-new' : lease ? '--keep-lease' : '')}>
+    command=${etcdctl('put', [key, word], lease ? '--ignore-lease' : '')} done=${answer => undo('Written', answer, key, '')}>
     <${Failure} error=${old.error} />
     ${!revision && html`<label class="field">Key<input class="code" value=${key} onInput=${e => setKey(e.target.value)} /></label>`}
     <label class="field">Value<textarea class="code" rows="7" value=${value} onInput=${e => setEdited(e.target.value)} /></label>

@@ -1,0 +1,245 @@
+package etcdctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
+	"keelson/internal/base/safetext"
+	"keelson/internal/base/vfs"
+	"keelson/internal/cli/backuplist"
+	"keelson/internal/ops/backup"
+)
+
+// repositoryFlags say how to read the automatic backups.
+type repositoryFlags struct{ url, identity string }
+
+func (f *repositoryFlags) add(set *pflag.FlagSet) {
+	set.StringVar(&f.url, "url", "", "Read the backups at this URL directly instead of through a member")
+	set.StringVar(&f.identity, "identity", "", "File with the restore key, for encrypted backups")
+}
+
+// open returns the repository at --url or, without that flag, the repository of the given member.
+func (f *repositoryFlags) open(c *ctl, member *memberStore) (*backup.Repository, error) {
+	var key *backup.Key
+	var err error
+	if f.identity != "" {
+		key, err = backup.ReadRestoreKey(vfs.OS{}, f.identity)
+		if err != nil {
+			return nil, err
+		}
+	}
+	if f.url == "" {
+		return backup.NewRepository(member, key), nil
+	}
+	store, err := backup.OpenStore(f.url, backup.Outside{FS: vfs.OS{}, Clock: c.Clock})
+	if err != nil {
+		return nil, err
+	}
+	return backup.NewRepository(store, key), nil
+}
+
+func (c *ctl) backupListCommand() *cobra.Command {
+	var f repositoryFlags
+	cmd := c.command("list", "Lists the generations and restore points", func(cmd *cobra.Command, _ []string) error {
+		if _, err := c.configure(cmd); err != nil {
+			return err
+		}
+		var member *memberStore
+		var err error
+		if f.url == "" {
+			member, err = c.findMemberStore()
+			if err != nil {
+				return err
+			}
+		}
+		repo, err := f.open(c, member)
+		if err != nil {
+			return err
+		}
+		format := c.globals.writeOut
+		if format != "simple" && format != "json" {
+			return notSupported(format)
+		}
+		ctx, cancel := c.limitedByFlag(cmd)
+		defer cancel()
+		catalog, err := repo.Catalog(ctx)
+		if err != nil {
+			return err
+		}
+		return backuplist.Write(c.Stdout, repo.String(), catalog, format == "json")
+	})
+	cmd.Args = cobra.NoArgs
+	f.add(cmd.Flags())
+	return cmd
+}
+
+// firstMember calls the ask function with a client for each endpoint in turn, until a call succeeds. Otherwise it
+// returns the first error. The clients stay open until Main returns.
+func (c *ctl) firstMember(endpoints []string, ask func(context.Context, *clientv3.Client) error) error {
+	first := errors.New("there are no endpoints")
+	for i, endpoint := range endpoints {
+		cfg := c.client
+		cfg.Endpoints = []string{endpoint}
+		client, err := c.open(cfg)
+		if err == nil {
+			ctx, cancel := c.limited()
+			err = ask(ctx, client)
+			cancel()
+		}
+		if err == nil {
+			return nil
+		}
+		if i == 0 {
+			first = err
+		}
+	}
+	return first
+}
+
+func operationsOf(client *clientv3.Client) keelsonv1.OperationsClient {
+	return keelsonv1.NewOperationsClient(client.ActiveConnection())
+}
+
+// memberStore is a read-only backup.Store that reads the repository through a member. The objects arrive as they
+// are stored, so the restore key never leaves this process.
+type memberStore struct {
+	operations keelsonv1.OperationsClient
+	url        string
+	generation base.GenerationID // the cluster's generation, or 0 if it has none yet
+}
+
+// findMemberStore looks for a member that has --backup-url, first among the endpoints and then among the others.
+func (c *ctl) findMemberStore() (*memberStore, error) {
+	var found *memberStore
+	var others []string
+	ask := func(ctx context.Context, client *clientv3.Client) error {
+		operations := operationsOf(client)
+		s, err := operations.BackupStatus(ctx, &keelsonv1.BackupStatusRequest{})
+		if err == nil {
+			generation, _ := base.ParseGenerationID(s.Generation) // An empty ID yields 0.
+			found = &memberStore{operations, safetext.Escape(s.Url), generation}
+			return nil
+		}
+		if others == nil {
+			others = c.otherEndpoints(ctx, client)
+		}
+		return endpointError(ctx, client, client.Endpoints()[0], "backup", err)
+	}
+	err := c.firstMember(c.client.Endpoints, ask)
+	if err != nil && c.firstMember(others, ask) != nil {
+		return nil, err
+	}
+	return found, nil
+}
+
+// otherEndpoints returns the members' client URLs that are not among the endpoints, or nil if the request fails.
+func (c *ctl) otherEndpoints(ctx context.Context, client *clientv3.Client) []string {
+	members, err := client.MemberList(ctx)
+	if err != nil {
+		return nil
+	}
+	var urls []string
+	for _, m := range members.Members {
+		urls = append(urls, m.ClientURLs...)
+	}
+	return slices.DeleteFunc(urls, func(url string) bool { return slices.Contains(c.client.Endpoints, url) })
+}
+
+var errReadOnly = errors.New("backups cannot be changed through a member")
+
+func (s *memberStore) Put(context.Context, string, io.Reader) (int64, error) { return 0, errReadOnly }
+func (s *memberStore) Delete(context.Context, string) error                  { return errReadOnly }
+func (s *memberStore) String() string                                        { return s.url }
+
+func (s *memberStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := s.operations.BackupObjects(ctx, &keelsonv1.BackupObjectsRequest{Prefix: prefix})
+	if err != nil {
+		return nil, storeError(err)
+	}
+	var all []backup.Object
+	for len(all) <= backup.MaxObjects {
+		batch, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			slices.SortFunc(all, func(a, b backup.Object) int { return strings.Compare(a.Name, b.Name) })
+			return all, nil
+		}
+		if err != nil {
+			return nil, storeError(err)
+		}
+		for _, o := range batch.Objects {
+			all = append(all, backup.Object{Name: o.Name, Bytes: o.Bytes})
+		}
+	}
+	return nil, fmt.Errorf("%s has more than %d objects", s, backup.MaxObjects)
+}
+
+func (s *memberStore) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	stream, err := s.operations.BackupRead(ctx, &keelsonv1.BackupReadRequest{Name: name})
+	if err != nil {
+		cancel()
+		return nil, storeError(err)
+	}
+	// Only the first message shows whether the object exists.
+	r := &objectStream{stream: stream, cancel: cancel}
+	r.receive()
+	if r.err != nil && !errors.Is(r.err, io.EOF) {
+		cancel()
+		return nil, r.err
+	}
+	return r, nil
+}
+
+func storeError(err error) error {
+	s := status.Convert(err)
+	if s.Code() == codes.NotFound {
+		return fs.ErrNotExist
+	}
+	return fmt.Errorf("the member cannot read the backups: %s", safetext.Escape(s.Message()))
+}
+
+// objectStream reads an object from a BackupRead stream.
+type objectStream struct {
+	stream keelsonv1.Operations_BackupReadClient
+	cancel context.CancelFunc
+	data   []byte
+	err    error
+}
+
+func (r *objectStream) receive() {
+	chunk, err := r.stream.Recv()
+	r.data, r.err = chunk.GetData(), err
+	if err != nil && !errors.Is(err, io.EOF) {
+		r.err = storeError(err)
+	}
+}
+
+func (r *objectStream) Read(b []byte) (int, error) {
+	for len(r.data) == 0 && r.err == nil {
+		r.receive()
+	}
+	n := copy(b, r.data)
+	r.data = r.data[n:]
+	return n, r.err
+}
+
+func (r *objectStream) Close() error {
+	r.cancel()
+	return nil
+}

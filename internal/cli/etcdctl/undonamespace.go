@@ -1,0 +1,285 @@
+package etcdctl
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"keelson/internal/base/safetext"
+	"keelson/internal/frontend/kubetypes"
+)
+
+// namespace describes the keys of a Kubernetes namespace. Below the API server's prefix, the keys have these forms:
+//
+//	namespaces/NS
+//	RESOURCE/NS/NAME        built-in resources, whose names have no dot
+//	GROUP/RESOURCE/NS/NAME  custom resources, whose groups have a dot; also services/specs and services/endpoints
+//
+// Cluster-scoped objects have the same forms without NS. Names never contain a slash.
+type namespace struct {
+	root string // ends with a slash
+	name string
+}
+
+var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`)
+
+func newNamespace(etcdPrefix, name string) (namespace, error) {
+	if !namespaceName.MatchString(name) {
+		return namespace{}, badArguments("%q is not the name of a Kubernetes namespace", name)
+	}
+	return namespace{strings.TrimSuffix(path.Join("/", etcdPrefix), "/") + "/", name}, nil
+}
+
+// key returns the key of the Namespace object.
+func (n namespace) key() string { return n.root + "namespaces/" + n.name }
+
+// resource returns RESOURCE or GROUP/RESOURCE for an object in the namespace, and "" for any other key.
+func (n namespace) resource(key []byte) string {
+	rest, ok := strings.CutPrefix(string(key), n.root)
+	parts := strings.Split(rest, "/")
+	switch {
+	case ok && len(parts) == 3 && parts[1] == n.name && !strings.Contains(parts[0], "."):
+		return parts[0]
+	case ok && len(parts) == 4 && parts[2] == n.name:
+		return parts[0] + "/" + parts[1]
+	}
+	return ""
+}
+
+// contains reports whether undo restores the key. Events are left out, because they would lose their expiry.
+func (n namespace) contains(key []byte) bool {
+	resource := n.resource(key)
+	return resource != "" && resource != "events" || string(key) == n.key()
+}
+
+// Objects are restored in stages, so that the garbage collector sees each owner before its dependents. It remembers
+// deleted owners, and deletes their dependents without checking again.
+const (
+	stageCustom = iota // custom resources, which often own built-in objects
+	stageBuiltIn
+	stageOwned // built-in objects that controllers create
+	stagePods
+	stageNamespace
+)
+
+var ownedResources = []string{"controllerrevisions", "endpointslices", "jobs", "replicasets"}
+
+func (n namespace) stage(key []byte) int {
+	resource := n.resource(key)
+	switch {
+	case resource == "":
+		return stageNamespace
+	case resource == "pods":
+		return stagePods
+	case slices.Contains(ownedResources, resource):
+		return stageOwned
+	case strings.Contains(resource, "."):
+		return stageCustom
+	}
+	return stageBuiltIn
+}
+
+// sort orders changes by stage. Within a stage, older objects come first, because owners precede their dependents.
+func (n namespace) sort(changes []change) {
+	slices.SortStableFunc(changes, func(a, b change) int {
+		return cmp.Or(
+			cmp.Compare(n.stage(a.key), n.stage(b.key)),
+			cmp.Compare(a.old.GetCreateRevision(), b.old.GetCreateRevision()),
+		)
+	})
+}
+
+// terminating reports whether an object is known to be marked for deletion. It is false for a value that the API
+// server has encrypted, so the restore must not depend on it.
+func terminating(kv *mvccpb.KeyValue) bool {
+	object, err := kubetypes.Decode(kv.GetValue(), kubetypes.Options{})
+	if err != nil {
+		return false
+	}
+	metadata, _ := object.Fields["metadata"].(map[string]any)
+	return metadata["deletionTimestamp"] != nil
+}
+
+// checkNamespace returns an error unless the namespace was intact in the source.
+func (p *putBack) checkNamespace(from past) error {
+	n := p.selected.namespace
+	old, err := from.values([][]byte{[]byte(n.key())})
+	switch {
+	case err != nil:
+		return err
+	case old[0] == nil:
+		return fmt.Errorf("namespace %s did not exist at %s; choose another moment", n.name, p.source)
+	case terminating(old[0]):
+		return fmt.Errorf("namespace %s was already being deleted at %s; choose an earlier moment", n.name, p.source)
+	}
+	return nil
+}
+
+const (
+	// cacheDelay is how long the controllers get to see one stage before the next is written.
+	cacheDelay = time.Second
+	// The restore is complete once the controllers have left the objects alone for quietChecks checks in a row,
+	// which are cacheDelay apart. It fails after maxRepairs attempts to put back what they removed.
+	quietChecks = 5
+	maxRepairs  = 8
+)
+
+// applyNamespace restores a namespace while its controllers are running.
+//
+// The API server rejects creations and updates in a namespace that does not exist. The Namespace object is therefore
+// written last, when every controller has seen all of its objects and has no reason to create more. If the namespace
+// exists, there is no such protection, so everything is written at once and repaired afterward.
+func (p *putBack) applyNamespace() error {
+	n := p.selected.namespace
+	n.sort(p.changes)
+	began, err := p.currentRevision()
+	if err != nil {
+		return err
+	}
+	closed, err := p.closeNamespace()
+	if err != nil {
+		return err
+	}
+	for rest := p.changes; len(rest) > 0; {
+		stage := n.stage(rest[0].key)
+		end := slices.IndexFunc(rest, func(ch change) bool { return n.stage(ch.key) != stage })
+		if end < 0 || !closed {
+			end = len(rest)
+		}
+		if closed && stage == stageNamespace {
+			if err := p.settle(p.changes[:len(p.changes)-1], began, 2); err != nil {
+				return err
+			}
+		}
+		if err := p.write(rest[:end]); err != nil {
+			return err
+		}
+		rest = rest[end:]
+		if len(rest) > 0 {
+			p.c.sleep(cacheDelay)
+		}
+	}
+	fmt.Fprintln(p.c.Stderr, "checking that the controllers keep the restored objects")
+	if !closed {
+		p.c.sleep(cacheDelay)
+		if err := p.deleteReplacements(began); err != nil {
+			return err
+		}
+	}
+	return p.settle(p.changes, began, quietChecks)
+}
+
+// closeNamespace reports whether the Namespace object is absent until undo restores it. It deletes an object that is
+// terminating, because the namespace controller would otherwise keep deleting the restored objects.
+func (p *putBack) closeNamespace() (bool, error) {
+	last := p.changes[len(p.changes)-1]
+	if string(last.key) != p.selected.namespace.key() {
+		return false, nil
+	}
+	current, err := p.values([][]byte{last.key}, 0)
+	if err != nil || current[0] == nil {
+		return true, err
+	}
+	if !terminating(current[0]) {
+		return false, nil
+	}
+	return true, p.writeBatch([]change{{key: last.key}})
+}
+
+// settle puts back the restored objects that controllers remove, until nothing is lost for the given number of checks.
+func (p *putBack) settle(restored []change, began int64, checks int) error {
+	for quiet, repairs := 0, 0; quiet < checks; {
+		p.c.sleep(cacheDelay)
+		lost, err := p.findLost(restored)
+		switch {
+		case err != nil:
+			return err
+		case len(lost) == 0:
+			quiet++
+			continue
+		case repairs == maxRepairs:
+			return fmt.Errorf("controllers keep deleting %s, such as %s", countKeys(len(lost)),
+				safetext.Key(restored[lost[0]].key))
+		}
+		quiet = 0
+		repairs++
+		again := make([]change, len(lost))
+		for i, at := range lost {
+			again[i] = restored[at]
+		}
+		if err := errors.Join(p.deleteReplacements(began), p.write(again)); err != nil {
+			return err
+		}
+		for i, at := range lost {
+			restored[at] = again[i]
+		}
+	}
+	return nil
+}
+
+// findLost returns the indexes of the restored objects that have since been deleted, replaced or marked for deletion.
+// Other updates, such as a new status, are the controllers' normal work.
+func (p *putBack) findLost(restored []change) (lost []int, err error) {
+	for start := 0; start < len(restored); start += pageValues {
+		some := restored[start:min(start+pageValues, len(restored))]
+		keys := make([][]byte, len(some))
+		for i, ch := range some {
+			keys[i] = ch.key
+		}
+		now, err := p.values(keys, 0)
+		if err != nil {
+			return nil, err
+		}
+		for i, ch := range some {
+			if ch.old == nil || now[i].GetModRevision() == ch.is || terminating(ch.old) {
+				continue
+			}
+			if now[i] == nil || now[i].CreateRevision > ch.is || terminating(now[i]) {
+				lost = append(lost, start+i)
+			}
+		}
+	}
+	return lost, nil
+}
+
+// deleteReplacements deletes the pods and other owned objects that controllers have created since the given revision,
+// while they saw only a part of the restored objects.
+func (p *putBack) deleteReplacements(began int64) error {
+	if !p.flags.deleteNew {
+		return nil
+	}
+	n := p.selected.namespace
+	extra := map[string]change{}
+	for _, resource := range append(slices.Clone(ownedResources), "pods") {
+		keys := p.pages(prefixRange(n.root+resource+"/"+n.name+"/"), 0)
+		for {
+			kv, err := keys.first()
+			if err != nil {
+				return err
+			}
+			if kv == nil {
+				break
+			}
+			if kv.CreateRevision > began {
+				extra[string(kv.Key)] = change{key: kv.Key}
+			}
+			keys.next()
+		}
+	}
+	for _, ch := range p.changes {
+		if ch.old != nil {
+			delete(extra, string(ch.key))
+		}
+	}
+	changes := slices.Collect(maps.Values(extra))
+	n.sort(changes)
+	return p.write(changes)
+}
