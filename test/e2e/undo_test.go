@@ -1,0 +1,169 @@
+package e2e
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"keelson/test/harness"
+)
+
+// undoer runs etcdctl against one member.
+type undoer struct {
+	t *testing.T
+	*harness.Member
+}
+
+func startUndoer(t *testing.T, flags ...string) undoer {
+	skipIfShort(t)
+	m := harness.NewMember(t, "m1", flags...)
+	m.Start()
+	return undoer{t, m}
+}
+
+func (u undoer) try(line string) (string, error) {
+	args := append(strings.Fields(line), "--endpoints", u.ClientURL(), "--command-timeout=1m")
+	out, err := harness.Command(u.t, "etcdctl", args...).CombinedOutput()
+	return string(out), err
+}
+
+// ok runs a command that must succeed and print something that matches the pattern. It returns the last submatch.
+func (u undoer) ok(line, pattern string) string {
+	u.t.Helper()
+	out, err := u.try(line)
+	match := regexp.MustCompile(pattern).FindStringSubmatch(out)
+	if err != nil || match == nil {
+		u.t.Fatalf("etcdctl %s: %v, output %q; want success and output that matches %q", line, err, out, pattern)
+	}
+	return match[len(match)-1]
+}
+
+func (u undoer) fails(line, text string) {
+	u.t.Helper()
+	out, err := u.try(line)
+	if err == nil || !strings.Contains(out, text) {
+		u.t.Fatalf("etcdctl %s: %v, output %q; want a failure that says %q", line, err, out, text)
+	}
+}
+
+// write runs a command and returns the revision after it.
+func (u undoer) write(line string) string {
+	u.t.Helper()
+	return u.ok(line+" -w json", `"revision":(\d+)`)
+}
+
+func (u undoer) has(key, value string) {
+	u.t.Helper()
+	u.ok("get --print-value-only "+key, "^"+value+"\n?$")
+}
+
+func (u undoer) compact() { u.ok("compact "+u.write("put other x"), "compacted") }
+
+// timeOfLastChange waits until the member has noted the time of a key's last change, and returns that time.
+func (u undoer) timeOfLastChange(key string) time.Time {
+	var last time.Time
+	eventually(u.t, "the time of the change is settled", func() bool {
+		var h struct{ Versions []struct{ Time time.Time } }
+		if err := json.Unmarshal([]byte(u.ok("history -w json "+key, ".*")), &h); err != nil {
+			u.t.Fatal(err)
+		}
+		previous := last
+		last = h.Versions[0].Time
+		return !last.IsZero() && last.Equal(previous)
+	})
+	return last
+}
+
+func at(when time.Time) string { return " --at " + when.UTC().Format(time.RFC3339Nano) }
+
+func TestUndoFromHistory(t *testing.T) {
+	u := startUndoer(t, "--max-txn-ops=16")
+	u.write("put k one")
+	u.write("put k two")
+	u.ok("undo k --yes", "in the history")
+	u.has("k", "one")
+	u.write("del k")
+	u.ok("history k", `(?s)5 .*\(deleted\)\n4 .*one\n3 .*two\n2 .*one\n$`)
+	u.ok("undo k --yes", "put back 1 key")
+	u.has("k", "one")
+	u.ok("undo k --yes", "1 created since would be deleted")
+	u.has("k", "")
+	u.fails("undo typo --rev 2 --yes", "no such keys")
+	u.fails("undo typo --yes", "does not exist")
+
+	// The member cannot tell whether a write came before or after a time just before its next point.
+	u.write("put timed v")
+	put := u.timeOfLastChange("timed")
+	u.write("del timed")
+	deleted := u.timeOfLastChange("timed")
+	u.fails("undo timed --yes"+at(deleted.Add(-time.Millisecond)), "use --rev 8 for the state before")
+	u.ok("undo timed --yes"+at(put), "put back 1 key")
+	u.has("timed", "v")
+
+	lease := u.ok("lease grant 3600", `lease (\w+)`)
+	var before string
+	for _, name := range "abcdefghijklmnopqrst" {
+		before = u.write("put svc/" + string(name) + " v --lease " + lease)
+	}
+	u.write("del --prefix svc/")
+	u.ok("undo --prefix svc/ --yes --rev "+before, "put back 20 keys")
+	u.ok("lease revoke "+lease, "revoked")
+	u.has("svc/a", "")
+	u.ok("undo --prefix svc/ --dry-run --rev "+before, "loses its lease")
+
+	u.compact()
+	u.ok("history timed", "compacted before revision")
+	u.fails("undo --prefix svc/ --yes --rev "+before, "has been compacted")
+}
+
+func TestUndoFromBackup(t *testing.T) {
+	url := "file://" + filepath.ToSlash(t.TempDir())
+	keys := t.TempDir()
+	memberKey, restoreKey := filepath.Join(keys, "member.key"), filepath.Join(keys, "restore.key")
+	skipIfShort(t)
+	harness.Run(t, "etcdutl", "backup", "keygen", memberKey, restoreKey)
+	u := startUndoer(t, "--backup-url", url, "--backup-log-interval=1s", "--backup-key", memberKey)
+	eventually(t, "the first backup is complete", func() bool {
+		_, err := u.try("backup list")
+		return err == nil
+	})
+	yes := " --yes --identity " + restoreKey
+
+	blue := u.write("put shop/color blue")
+	whenBlue := u.timeOfLastChange("shop/color")
+	u.write("put shop/color red")
+	u.write("put shop/size large")
+	u.write("del shop/size")
+	u.compact()
+	u.fails("undo shop/color --yes", "--identity")
+	u.ok("undo shop/size"+yes, "in the backup")
+	u.has("shop/size", "large")
+	u.ok("undo shop/color"+yes, "in the backup")
+	u.has("shop/color", "blue")
+	u.write("put shop/color green")
+	point := u.ok("undo --prefix shop/"+at(whenBlue)+yes, `in the backup (\S+):`)
+	u.has("shop/color", "blue")
+
+	// Another cluster has a different value with the same revision.
+	other := startUndoer(t)
+	other.write("put shop/color wrong")
+	other.ok("undo --prefix shop/ --url "+url+" --from "+point+yes, "1 changed since")
+	other.has("shop/color", "blue")
+
+	// After a restore, old revisions belong to the parent generation.
+	u.Stop()
+	if err := os.RemoveAll(u.Dir); err != nil {
+		t.Fatal(err)
+	}
+	harness.Run(t, "etcdutl", "backup", "restore", url, "latest", "--identity", restoreKey,
+		"--name", u.Name, "--data-dir", u.Dir)
+	u.Start()
+	u.write("put shop/color black")
+	u.ok("undo shop/color --rev "+blue+yes, "in the backup "+point[:16])
+	u.has("shop/color", "blue")
+	u.fails("undo shop/color --ago 1h"+yes, "only since")
+}
