@@ -7,8 +7,11 @@ import (
 	"sync"
 
 	"keelson/internal/base"
+	"keelson/internal/config"
 	"keelson/internal/frontend/httpserver"
 )
+
+const estrangedReason = "the member and its peers belong to different generations; see its log or /readyz"
 
 // serveEstranged answers probes on the client URLs of a member that cannot become ready, because its peers belong
 // to another generation. Without it, the operator's requests would hang instead of showing the reason. The
@@ -16,10 +19,12 @@ import (
 func (n *Node) serveEstranged() (stop func()) {
 	probes := httpserver.NewMetricsHandler(n.pages())
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/health" || strings.HasPrefix(r.URL.Path, "/livez") || strings.HasPrefix(r.URL.Path, "/readyz") {
+		if r.URL.Path == "/health" || strings.HasPrefix(r.URL.Path, "/livez") {
 			probes.ServeHTTP(w, r)
 			return
 		}
+		// This includes /readyz, where etcdctl looks for the reason why its connections are closed.
+		w.Header().Set(config.StorageProblemHeader, estrangedReason)
 		http.Error(w, n.member.Server.Health.Problem(base.ProblemNoMajority), http.StatusServiceUnavailable)
 	})
 	conns := httpserver.NewConns(metricsConns).EvictIdle(n.out.Clock)

@@ -92,6 +92,11 @@ func TestRestoredMembersNeedTheSameData(t *testing.T) {
 		body, _ := io.ReadAll(resp.Body) // after an error, try again
 		return resp.StatusCode == http.StatusServiceUnavailable && strings.Contains(string(body), g.ID.String())
 	})
+	out, _ := harness.Command(t, "etcdctl", "--endpoints", ms[2].ClientURL(), "--command-timeout=1s", "get", "key").
+		CombinedOutput()
+	if !strings.Contains(string(out), "different generations") {
+		t.Errorf("etcdctl printed %q, want it to say that the generations differ", out)
+	}
 	if _, ready := ms[2].Log.Find(harness.ReadyLine); ready || !ms[2].Running() {
 		t.Fatalf("the member with other data is ready: %v, running: %v; want it to wait", ready, ms[2].Running())
 	}
