@@ -33,7 +33,8 @@ func (s *Server) Generation() base.Generation { return s.cfg.Machine.Generation.
 // GenerationReport returns this member's response to a peer that asks for its generation.
 func (s *Server) GenerationReport() peerapi.GenerationReply {
 	applied := s.Applied() // read first, so that the lineage is at least as new
-	return peerapi.GenerationReply{Lineage: s.cfg.Machine.Generation.Lineage(), Cluster: s.cfg.ClusterID, Applied: applied}
+	lineage := s.cfg.Machine.Generation.Lineage()
+	return peerapi.GenerationReply{Lineage: lineage, Cluster: s.cfg.ClusterID, Applied: applied}
 }
 
 // ForkGeneration gives the cluster a new generation whose parent is the generation from. Call it when the

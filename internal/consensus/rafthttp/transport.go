@@ -172,7 +172,8 @@ func (t *Transport) logIgnored(id base.MemberID, reason string, h http.Header) {
 		const text = "request sent was ignored by remote peer because it belongs to another generation"
 		if t.gate.open(text) {
 			t.logger.Warn(text, zap.Stringer("remote-peer-id", id), zap.Stringer("remote-generation", theirs),
-				zap.Stringer("local-generation", t.identity()), zap.String("error", reason), zap.String("hint", hintGenerations))
+				zap.Stringer("local-generation", t.identity()), zap.String("error", reason),
+				zap.String("hint", hintGenerations))
 		}
 		return
 	}
