@@ -146,6 +146,9 @@ func (s *Server) Stop() {
 	})
 }
 
+// HasFailed reports whether a storage error has stopped the member.
+func (s *Server) HasFailed() bool { return s.broken.Load() }
+
 // Failed reports a storage error. The replica and reads call it.
 func (s *Server) Failed(err error) {
 	s.broken.Store(true)

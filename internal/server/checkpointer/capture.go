@@ -50,6 +50,10 @@ func (m *Manager) capture() capture {
 		return c
 	}
 	c.ck.Log = c.manifest.AppendTo(nil)
+	// The history can be dropped at any time, so this must come after the capture of the manifest.
+	if from := m.Space.HistoryFrom(); from > 0 {
+		addHistory(&c.ck, from)
+	}
 	c.image, c.whole = kv.Image()
 	m.since = since{}
 	m.pending.Store(true)

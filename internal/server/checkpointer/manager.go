@@ -90,6 +90,8 @@ type Space interface {
 	OK() error
 	// Measure is called after files were deleted.
 	Measure()
+	// HistoryFrom returns the revision from which even compacted changes are kept, or 0 if they are not.
+	HistoryFrom() int64
 }
 
 // Compactor carries out compactions.

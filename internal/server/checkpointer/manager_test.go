@@ -115,6 +115,7 @@ func (f *fixture) OnLog(g func() error) error                { f.onLog(); return
 func (f *fixture) Compact(first base.Index) error            { f.first = first; return nil }
 func (f *fixture) OK() error                                 { return f.full }
 func (f *fixture) Measure()                                  {}
+func (f *fixture) HistoryFrom() int64                        { return 0 }
 func (f *fixture) UnderWay() bool                            { return false }
 func (f *fixture) Finished() int64                           { return mvcc.NeverCompacted }
 func (f *fixture) CheckpointTaken(time.Duration)             {}

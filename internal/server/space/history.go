@@ -35,6 +35,25 @@ func (m *Manager) KeepHistory(ctx context.Context, from int64) (complete int64, 
 	return kept, nil
 }
 
+// ResumeHistory starts keeping history. It must be called before the member starts, so that nothing is reclaimed
+// first. The argument is the result of HistoryFrom at the checkpoint that the member starts from.
+func (m *Manager) ResumeHistory(from int64) {
+	if from > 0 {
+		m.history.log, m.history.from = m.Member.Log(), from
+	}
+	m.keepHistory(0)
+}
+
+// HistoryFrom returns the revision from which all changes are kept, or 0 if no history is kept.
+func (m *Manager) HistoryFrom() int64 {
+	m.history.mu.Lock()
+	defer m.history.mu.Unlock()
+	if m.history.log != m.Member.Log() {
+		return 0
+	}
+	return max(m.history.from, 1)
+}
+
 // Installed starts keeping the history of an installed snapshot if the previous state's history was being
 // kept. It runs on the apply goroutine.
 func (m *Manager) Installed() {
