@@ -8,37 +8,53 @@ import (
 	"github.com/robfig/cron/v3"
 
 	"keelson/internal/base"
+	"keelson/internal/config"
 	"keelson/internal/ops/backup"
 	"keelson/internal/ops/backup/scheduler"
 	"keelson/internal/state/membership"
 	"keelson/internal/state/transfer"
 )
 
-// newBackups creates the backup scheduler that the flags describe, without starting it.
-func (m *Member) newBackups() (*scheduler.Manager, error) {
-	b := &m.cfg.Backup
-	c := scheduler.Config{
-		MemberID: m.r.memberID, ClusterID: m.r.clusterID, Store: m.out.BackupStore,
-		Interval: b.Interval, LogInterval: b.LogInterval, Retention: backup.Retention{Every: b.Retention, Keep: b.Keep},
-		OnDuty: m.makesBackups, Server: m.Server, Clock: m.out.Clock, Logger: m.out.Logger,
+// backupConfig returns the part of the scheduler's configuration that the flags describe. It does not connect.
+func backupConfig(b *config.Backup, out Outside) (c scheduler.Config, err error) {
+	c = scheduler.Config{
+		Store: out.BackupStore, LogInterval: b.LogInterval, Clock: out.Clock, Logger: out.Logger,
+		Retention: backup.Retention{Period: b.Retention, Keep: b.Keep, Interval: b.Interval},
 	}
-	var err error
 	if b.URL != "" && c.Store == nil {
-		if c.Store, err = backup.OpenStore(b.URL, backup.Outside{FS: m.out.FS, Clock: m.out.Clock}); err != nil {
-			return nil, err
+		c.Store, err = backup.OpenStore(b.URL, backup.Outside{FS: out.FS, Clock: out.Clock})
+	}
+	if err != nil || c.Store == nil {
+		return c, err
+	}
+	if b.Key != "" {
+		c.Key, err = backup.ReadMemberKey(out.FS, b.Key)
+		if err != nil {
+			return c, fmt.Errorf("--backup-key: %w", err)
 		}
 	}
-	if b.Recipients != "" {
-		if c.Recipients, err = backup.ReadRecipients(m.out.FS, b.Recipients); err != nil {
-			return nil, fmt.Errorf("--backup-recipients: %w", err)
-		}
+	if b.Schedule == "" {
+		return c, nil
 	}
-	if b.Schedule != "" {
-		if c.Schedule, err = cron.ParseStandard(b.Schedule); err != nil {
-			return nil, fmt.Errorf("--backup-schedule: %w", err)
-		}
+	c.Schedule, err = cron.ParseStandard(b.Schedule)
+	if err != nil {
+		return c, fmt.Errorf("--backup-schedule: %w", err)
 	}
-	return scheduler.New(c), nil
+	c.Retention.Interval = scheduler.LongestPause(c.Schedule, out.Clock.Now())
+	if c.Retention.Interval == 0 {
+		return c, fmt.Errorf("--backup-schedule %q matches no date", b.Schedule)
+	}
+	return c, nil
+}
+
+// newBackups creates the backup scheduler without starting it. Nothing may have been replayed or reclaimed yet.
+func (m *Member) newBackups(c scheduler.Config) *scheduler.Manager {
+	c.MemberID, c.ClusterID = m.r.memberID, m.r.clusterID
+	c.OnDuty, c.Server, c.RaftLog = m.makesBackups, m.Server, m.r.wal
+	if c.Store != nil && c.LogInterval > 0 {
+		m.Server.Space.ResumeHistory(m.r.history)
+	}
+	return scheduler.New(c)
 }
 
 // runBackups makes backups until ctx ends.

@@ -27,7 +27,13 @@ type LookupSRV func(ctx context.Context, service, proto, name string) (cname str
 
 // plan determines the member ID, the cluster ID and the initial membership for a member that has no raft log.
 func (rc *recoverer) plan(ctx context.Context) (p bootstrap.Plan, err error) {
+	if rc.discovered != nil {
+		return *rc.discovered, nil
+	}
 	rc.withDeps(func(d bootstrap.Deps) { p, err = bootstrap.Decide(ctx, rc.cfg, d) })
+	if err == nil && p.Discovered {
+		rc.discovered = &p
+	}
 	return p, err
 }
 
@@ -79,7 +85,7 @@ func (rc *recoverer) createLog(r *recovered) error {
 // repeatBootstrap repeats a bootstrap that was interrupted before the initial entries were durable, because no
 // leader can be elected without them. The new entries are identical to the lost ones.
 func (rc *recoverer) repeatBootstrap(ctx context.Context, r *recovered) (err error) {
-	if r.plan, err = rc.plan(ctx); err != nil {
+	if r.plan, err = rc.planBootstrap(ctx); err != nil {
 		return err
 	}
 	if r.plan.MemberID != r.memberID || r.plan.ClusterID != r.clusterID {

@@ -98,6 +98,8 @@ type backups interface {
 	BackupStatus(context.Context, *keelsonv1.BackupStatusRequest) (*keelsonv1.BackupStatusResponse, error)
 	BackupNow(context.Context, *keelsonv1.BackupNowRequest) (*keelsonv1.BackupNowResponse, error)
 	BackupCheck(context.Context, *keelsonv1.BackupCheckRequest) (*keelsonv1.BackupCheckResponse, error)
+	BackupObjects(context.Context, *keelsonv1.BackupObjectsRequest, func(*keelsonv1.BackupObjectsResponse) error) error
+	BackupRead(context.Context, *keelsonv1.BackupReadRequest, func(*keelsonv1.BackupReadResponse) error) error
 }
 
 // scrubbing is the subset of *scrub.Manager that the Operations service uses.

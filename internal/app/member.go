@@ -68,6 +68,9 @@ type Outside struct {
 	// The other members call back to verify this member's requests, so the caller must serve the given handler on
 	// the peer URLs until StartMember returns. May be nil.
 	Repairing func(peers http.Handler)
+	// Waiting is called with the reason why a member without data does not bootstrap yet, and with "" when the wait
+	// is over. Repairing is called too, so that probes are served meanwhile. May be nil.
+	Waiting func(reason string)
 	// Restarts is set if the caller starts the member again after repair.ErrRestart.
 	Restarts bool
 	// Getenv and RunProgram are used by the key sources of --encryption-key. They may be nil if there are no such
@@ -147,6 +150,10 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	})
 	files := &descriptorWaiter{clock: out.Clock, logger: out.Logger, stopped: make(chan struct{})}
 	out.FS = files.retryOnEMFILE(out.FS)
+	backups, err := backupConfig(&cfg.Backup, out)
+	if err != nil {
+		return nil, err
+	}
 	var records *scrub.Records
 	if cfg.Scrub.SelfRepair {
 		records = scrub.NewRecords(out.Clock, out.Logger)
@@ -173,6 +180,13 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 		onSync:      out.Metrics.WALSynced,
 
 		newGenerationID: newGenerationID,
+		waiting:         func(string) {},
+	}
+	if backups.Store != nil {
+		rc.backups = backup.NewRepository(backups.Store, backups.Key)
+	}
+	if out.Waiting != nil {
+		rc.waiting = out.Waiting
 	}
 	r, err := rc.run(ctx)
 	if err != nil {
@@ -194,6 +208,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	if err := m.build(newGenerationID); err != nil {
 		return nil, errors.Join(err, r.close())
 	}
+	m.Backups = m.newBackups(backups)
 	if !r.isNew && cfg.Gates.Enabled(config.GateInitialCorruptCheck) {
 		if err := m.checkAtStart(ctx, repairing); err != nil {
 			out.Logger.Error("checkInitialHashKV failed", zap.Error(err))
@@ -335,8 +350,7 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 		return err
 	}
 	m.Server.Bind(m.replica)
-	m.Backups, err = m.newBackups()
-	return err
+	return nil
 }
 
 // hashedBytes returns the limit on the data that a compaction hashes, or 0 (no limit) if the operator has
@@ -450,8 +464,9 @@ func withCommit(c replica.Config) replica.Config {
 	return c
 }
 
-// Stop takes a last checkpoint and stops the member. Close the listeners first.
+// Stop backs up the last changes, takes a last checkpoint and stops the member. Close the listeners first.
 func (m *Member) Stop() error {
+	m.Backups.Flush()
 	close(m.stopping)
 	m.hub.Close()
 	m.Server.Stop()

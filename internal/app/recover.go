@@ -23,6 +23,7 @@ import (
 	"keelson/internal/config"
 	"keelson/internal/consensus/bootstrap"
 	"keelson/internal/consensus/peerapi"
+	"keelson/internal/ops/backup"
 	"keelson/internal/ops/repair"
 	"keelson/internal/ops/scrub"
 	"keelson/internal/server/checkpointer"
@@ -79,6 +80,7 @@ type recovered struct {
 	replay      wal.Replay
 	checkpoints []checkpointer.Kept
 	sections    []checkpoint.Section // from the newest checkpoint
+	history     int64                // the revision from which the revision log has every change, or 0 if that is unknown
 	applied     base.Index
 	appliedTerm base.Term
 	isNew       bool
@@ -129,6 +131,11 @@ type recoverer struct {
 
 	newGenerationID func() base.GenerationID
 	holdSignals     func(onSignal func()) (release func())
+
+	backups      *backup.Repository // nil without --backup-url
+	waiting      func(reason string)
+	mayBootstrap bool            // the backup repository does not stand in the way of a bootstrap
+	discovered   *bootstrap.Plan // the result of a discovery, which cannot be repeated
 }
 
 func (rc *recoverer) run(ctx context.Context) (*recovered, error) {
@@ -145,6 +152,9 @@ func (rc *recoverer) recover(ctx context.Context, r *recovered) error {
 		return err
 	}
 	if err := dirs.CheckWALDir(rc.fs); err != nil {
+		return err
+	}
+	if err := rc.awaitBackupsEarly(ctx, dirs); err != nil {
 		return err
 	}
 	if err := rc.adoptEtcd(ctx, r); err != nil {
@@ -191,7 +201,7 @@ func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 		if err := rc.checkNew(r, ck); err != nil {
 			return err
 		}
-		if r.plan, err = rc.plan(ctx); err != nil {
+		if r.plan, err = rc.planBootstrap(ctx); err != nil {
 			return err
 		}
 		if err := rc.createLog(r); err != nil {
@@ -211,6 +221,7 @@ func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 	}
 	if ck != nil {
 		r.applied, r.appliedTerm, r.sections = ck.Applied, ck.AppliedTerm, ck.Sections
+		r.history = checkpointer.HistoryOf(ck)
 	}
 	if err := rc.openBoth(r, ck); err != nil {
 		return err

@@ -1,11 +1,13 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/http"
 	"path"
 	"strings"
+	"sync/atomic"
 
 	"keelson/internal/config"
 	"keelson/internal/consensus/peerapi"
@@ -66,14 +68,17 @@ func peerHandlerDuringRepair(calls *peerapi.Calls) http.Handler {
 	}))
 }
 
-// startMember starts the member. A repair may take minutes, so during one the node rejects connections instead
-// of leaving them waiting as in a normal startup. Doing so consumes the listeners, so they are reopened
-// afterward.
+// startMember starts the member. A repair or a wait for the backup repository may take minutes, so meanwhile the
+// node rejects connections instead of leaving them waiting as in a normal startup. Doing so consumes the listeners,
+// so they are reopened afterward.
 func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 	repaired := false
+	var waiting atomic.Value
+	waiting.Store("")
+	out.Waiting = func(reason string) { waiting.Store(reason) }
 	out.Repairing = func(peers http.Handler) {
 		repaired = true
-		n.serveRepairing(peers)
+		n.serveRepairing(peers, startingPage(func() string { return waiting.Load().(string) }))
 	}
 	n.member, err = StartMember(ctx, n.cfg, out)
 	if !repaired {
@@ -92,7 +97,7 @@ func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 
 // serveRepairing responds to probes, serves the given handler on the peer URLs, and rejects gRPC clients,
 // which then get Unavailable or use another endpoint.
-func (n *Node) serveRepairing(peers http.Handler) {
+func (n *Node) serveRepairing(peers, probes http.Handler) {
 	for _, b := range n.consoles {
 		_ = b.Close() // if it stays open, the next bind fails
 	}
@@ -100,7 +105,7 @@ func (n *Node) serveRepairing(peers http.Handler) {
 	conns := httpserver.NewConns(metricsConns).EvictIdle(n.out.Clock)
 	serve := func(b bound, secure *httpserver.Secure) {
 		n.fronts = append(n.fronts, httpserver.Serve(conns.Limit(b.Listener), httpserver.FrontConfig{
-			HTTP: http.HandlerFunc(repairingPage), GRPC: closeEach, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,
+			HTTP: probes, GRPC: closeEach, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,
 		}))
 	}
 	for _, b := range n.clients {
@@ -111,13 +116,16 @@ func (n *Node) serveRepairing(peers http.Handler) {
 	}
 }
 
-// repairingPage fails all requests except /livez, because a restart would only begin the transfer again.
-func repairingPage(w http.ResponseWriter, r *http.Request) {
-	if strings.HasPrefix(r.URL.Path, "/livez") {
-		_, _ = w.Write([]byte("ok\n")) // fails only if the client is gone
-		return
+// startingPage fails all requests except /livez, because a restart would only begin the repair or the wait again.
+// The waiting function returns why the member is waiting, or "" during a repair.
+func startingPage(waiting func() string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/livez") {
+			_, _ = w.Write([]byte("ok\n")) // fails only if the client is gone
+			return
+		}
+		http.Error(w, cmp.Or(waiting(), "this member is being repaired"), http.StatusServiceUnavailable)
 	}
-	http.Error(w, "this member is being repaired", http.StatusServiceUnavailable)
 }
 
 // closeEach closes every connection of a listener.

@@ -84,8 +84,8 @@ type Backup struct {
 	LogInterval time.Duration // time between incremental backups; 0 disables them
 	Retention   time.Duration // how far back a point-in-time restore can go
 	Keep        int           // number of full backups to keep beyond Retention
-	Recipients  string        // path of a file with age public keys
-	Plaintext   bool          // allows S3 without Recipients
+	Key         string        // path of the member key file
+	Plaintext   bool          // allows backups without Key to S3, or from an encrypted member
 }
 
 // Admission holds the settings for admission control: fair queueing and per-client limits.

@@ -523,14 +523,14 @@ func keelsonSettings(c *Config) []setting {
 		{name: "backup-keep", group: groupKeelson, option: signed(&b.Keep),
 			help: "Number of daily full backups to keep once they are older than --backup-retention."},
 		{
-			name:   "backup-recipients",
+			name:   "backup-key",
 			group:  groupKeelson,
-			option: text(&b.Recipients),
-			help: "File of public keys, one per line, with which to encrypt backups in the 'age' format. The member " +
-				"does not need the private keys.",
+			option: text(&b.Key),
+			help: "Member key file from 'etcdutl backup keygen', with which backups are encrypted and signed. It cannot " +
+				"decrypt them.",
 		},
 		{name: "backup-plaintext", group: groupKeelson, option: boolean(&b.Plaintext),
-			help: "Allow backups to S3 without --backup-recipients. The member then uploads them unencrypted."},
+			help: "Allow unencrypted, unsigned backups to S3, or from a member with --encryption-key."},
 		{name: "scrub-interval", group: groupKeelson, option: duration(&c.Scrub.Interval),
 			help: "How often the member reads all of its files to detect corruption, at up to 8 MB/s (0: never)."},
 		{name: "digest-interval", group: groupKeelson, option: duration(&c.Scrub.Digests),

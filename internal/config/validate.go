@@ -24,7 +24,7 @@ func (p *parser) validate() error {
 		p.checkAdvertise, p.checkCompaction, c.checkTracing, p.checkGates,
 		c.checkHashTime, p.checkName, c.TLS.check, c.checkTLSFiles,
 		c.namingVariables(c.Encryption.check, "encryption-key-refresh", "encryption-rotation"),
-		c.namingVariables(c.Backup.check, "backup-url", "backup-interval", "backup-schedule", "backup-log-interval",
+		c.namingVariables(c.checkBackup, "backup-url", "backup-interval", "backup-schedule", "backup-log-interval",
 			"backup-retention", "backup-keep"),
 		c.namingVariables(c.Scrub.check, "scrub-interval", "digest-interval"),
 		c.namingVariables(c.Admission.check, "max-queue-time"),
@@ -56,17 +56,23 @@ func (e Encryption) check() error {
 	return nil
 }
 
-func (b Backup) check() error {
+func (c *Config) checkBackup() error {
+	b := c.Backup
 	scheme, _, _ := strings.Cut(b.URL, "://")
 	switch {
 	case b.URL == "":
 		return nil
 	case scheme != "s3" && scheme != "file":
 		return errors.New("--backup-url must begin with s3:// or file://") // the value may have a password
-	case scheme == "s3" && b.Recipients == "" && !b.Plaintext:
+	case scheme == "s3" && b.Key == "" && !b.Plaintext:
 		return errors.New(
-			"backups contain all of the cluster's secrets: set --backup-recipients to encrypt them, or " +
+			"backups contain all of the cluster's secrets: set --backup-key to encrypt them, or " +
 				"--backup-plaintext to upload them unencrypted",
+		)
+	case c.Encryption.Key != "" && b.Key == "" && !b.Plaintext:
+		return errors.New(
+			"--encryption-key does not protect backups: set --backup-key to encrypt them, or " +
+				"--backup-plaintext to store them unencrypted",
 		)
 	case b.Interval < time.Minute && b.Schedule == "":
 		return fmt.Errorf("--backup-interval must be at least 1m (got %v)", b.Interval)

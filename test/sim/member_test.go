@@ -153,7 +153,7 @@ func (b *node) start(ctx context.Context) error {
 	if b.c.crowded {
 		sizes.WindowWrites, cfg.Admission.MaxQueueTime = 1, time.Millisecond
 	}
-	stopRepairing := func() {}
+	stopRepairing, waiting := func() {}, false
 	l.metrics = observability.NewMetrics(prometheus.NewRegistry(), observability.MetricsOptions{})
 	l.Member, err = app.StartMember(ctx, cfg, app.Outside{
 		FS: d, Clock: b.clock, Sizes: sizes,
@@ -167,6 +167,7 @@ func (b *node) start(ctx context.Context) error {
 		Rand:          rand.New(rand.NewPCG(b.c.seed, uint64(b.place))),
 		Getenv:        keyIn,
 		Restarts:      b.restarts,
+		Waiting:       func(reason string) { waiting = reason != "" },
 		Repairing: func(peers http.Handler) {
 			b.c.mu.Lock()
 			if b.disk != l.disk {
@@ -179,7 +180,7 @@ func (b *node) start(ctx context.Context) error {
 			server := &http.Server{Handler: peers, ErrorLog: log.New(io.Discard, "", 0)}
 			b.c.ending.Go(func() { _ = server.Serve(host) })
 			stopRepairing = func() { _, _ = host.Close(), server.Close() }
-			if !b.isDamaged() {
+			if !waiting && !b.isDamaged() {
 				// No damage was injected, so the repair would hide a bug.
 				b.c.problem("%s finds damage in its files", b.name)
 			}

@@ -1,7 +1,9 @@
 package etcdctl
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,11 +11,13 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/ops/backup"
 )
 
 func (c *ctl) backupCommand() *cobra.Command {
@@ -25,7 +29,10 @@ func (c *ctl) backupCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.out.print(found)
+			if err := c.out.print(found); err != nil {
+				return err
+			}
+			return backupVerdict(found.status)
 		},
 	)
 	var wait bool
@@ -34,14 +41,58 @@ func (c *ctl) backupCommand() *cobra.Command {
 	})
 	now.Flags().BoolVar(&wait, "wait", false, "wait for the backup to finish")
 	var cluster bool
-	check := operationsCommand(c, "check", "Checks that members can access the backup repository", "backup", &cluster,
-		func(ctx context.Context, o keelsonv1.OperationsClient, endpoint string) (backupCheck, error) {
-			r, err := o.BackupCheck(ctx, &keelsonv1.BackupCheckRequest{})
-			return backupCheck{endpoint, r.GetUrl()}, err
-		}, func(all []backupCheck) error { return c.out.print(backupCheckResult(all)) })
+	check := c.command("check", "Checks access to the backup repository and reads all of its files",
+		func(cmd *cobra.Command, _ []string) error { return c.backupCheck(cmd, &cluster) })
 	check.Flags().BoolVar(&cluster, "cluster", false, "use the client URLs of all members")
 	return c.strictGroup("backup <subcommand>", "Automatic backup related commands",
 		status, now, check, c.backupListCommand())
+}
+
+// backupStatusTimeout replaces the default command timeout. It is longer than a member waits for its repository, so
+// that the member can say what is wrong.
+const backupStatusTimeout = 15 * time.Second
+
+// backupVerdict returns an error if any of the statuses has a problem.
+func backupVerdict(all ...*keelsonv1.BackupStatusResponse) error {
+	for _, s := range all {
+		if len(s.GetProblems()) > 0 {
+			return errors.New("the backups have problems, so a restore may fail or be incomplete")
+		}
+	}
+	return nil
+}
+
+func (c *ctl) backupCheck(cmd *cobra.Command, cluster *bool) error {
+	cfg, endpoints, err := c.oneByOne(cmd, cluster)
+	if err != nil {
+		return err
+	}
+	ask := func(ctx context.Context, o keelsonv1.OperationsClient, endpoint string) (backupCheck, error) {
+		// Reading every file can take long, but reaching the member should not.
+		if _, err := o.BackupStatus(ctx, &keelsonv1.BackupStatusRequest{}); err != nil {
+			return backupCheck{}, err
+		}
+		ctx, cancel := c.limitedByFlag(cmd)
+		defer cancel()
+		r, err := o.BackupCheck(ctx, &keelsonv1.BackupCheckRequest{})
+		return backupCheck{endpoint, r.GetUrl(), r.GetStatus()}, err
+	}
+	c.allowForRepository(cmd)
+	var statuses []*keelsonv1.BackupStatusResponse
+	err = operate(c, cfg, endpoints, "backup", ask, func(all []backupCheck) error {
+		for _, one := range all {
+			statuses = append(statuses, one.Status)
+		}
+		return c.out.print(backupCheckResult(all))
+	})
+	return cmp.Or(err, backupVerdict(statuses...))
+}
+
+// allowForRepository raises the command timeout to backupStatusTimeout, unless the user has set it.
+func (c *ctl) allowForRepository(cmd *cobra.Command) {
+	if !cmd.Flags().Changed("command-timeout") {
+		c.globals.commandTimeout = backupStatusTimeout
+	}
 }
 
 // backups holds the backup status that one member reported, preferably the member that takes the backups.
@@ -60,7 +111,9 @@ func (c *ctl) findBackups(cmd *cobra.Command) (found *backups, err error) {
 		return nil, err
 	}
 	endpoints = slices.Clone(endpoints)
+	c.allowForRepository(cmd)
 	var failed error
+	var disabled []string // the endpoints of members without --backup-url
 	for i := 0; i < len(endpoints) && (found == nil || !found.status.OnDuty); i++ {
 		last, err := c.askEach(
 			cfg,
@@ -68,6 +121,9 @@ func (c *ctl) findBackups(cmd *cobra.Command) (found *backups, err error) {
 			func(ctx context.Context, client *clientv3.Client, endpoint string) error {
 				operations := keelsonv1.NewOperationsClient(client.ActiveConnection())
 				s, err := operations.BackupStatus(ctx, &keelsonv1.BackupStatusRequest{})
+				if status.Code(err) == codes.FailedPrecondition {
+					disabled = append(disabled, endpoint)
+				}
 				if err != nil {
 					return endpointError(ctx, client, endpoint, "backup", err)
 				}
@@ -99,6 +155,10 @@ func (c *ctl) findBackups(cmd *cobra.Command) (found *backups, err error) {
 	}
 	if found == nil {
 		return nil, failed
+	}
+	if !found.status.OnDuty && len(disabled) > 0 {
+		found.status.Problems = append(found.status.Problems, fmt.Sprintf(
+			"no member reports that it is making backups, and %s has no --backup-url", disabled[0]))
 	}
 	return found, nil
 }
@@ -156,10 +216,13 @@ func (a *backups) fields(w *fieldsWriter) {
 	w.field("OldestUnixMs", s.OldestUnixMs)
 	w.field("Gaps", len(s.Gaps))
 	w.field("NextBaseUnixMs", s.NextBaseUnixMs)
-	w.field("NextRemovalUnixMs", s.NextRemovalUnixMs)
 	w.field("PinnedBytes", s.PinnedBytes)
 	w.quoted("Error", s.Error)
 	w.quoted("RemovalError", s.RemovalError)
+	w.quoted("Generation", s.Generation)
+	w.quoted("Latest", s.Latest)
+	w.quotedList("Problems", s.Problems)
+	w.quotedList("Notes", s.Notes)
 }
 
 func (a *backups) simple(w *simpleWriter) { w.columns(a.lines()) }
@@ -176,21 +239,22 @@ func (a *backups) lines() (rows [][]string) {
 	}
 	protection := "not encrypted"
 	if s.Recipients > 0 {
-		protection = "encrypted for " + countKeys(int(s.Recipients))
+		protection = "encrypted and signed"
 	}
 	add("REPOSITORY", "%s (%s)", s.Url, protection)
+	add("GENERATION", "%s", cmp.Or(s.Generation, "none yet"))
 	if s.OnDuty {
 		add("BACKED UP BY", "%s", a.name)
 	} else {
 		add("BACKED UP BY", "another member, which is not responding")
 	}
 	if s.BaseRevision == 0 {
-		add("NEWEST BASE", "none yet")
+		add("NEWEST BASE", "none known")
 	} else {
 		add(
 			"NEWEST BASE",
 			"%s, revision %d, %s%s",
-			clockTime(s.BaseUnixMs),
+			backupTime(s.BaseUnixMs),
 			s.BaseRevision,
 			humanize.Bytes(uint64(s.BaseBytes)),
 			verifiedText(s),
@@ -198,34 +262,40 @@ func (a *backups) lines() (rows [][]string) {
 		add(
 			"LOG UP TO",
 			"%s, revision %d, %s ago",
-			clockTime(s.LogUnixMs),
+			backupTime(s.LogUnixMs),
 			s.LogRevision,
 			shortAge(int64(a.now.Sub(time.UnixMilli(s.LogUnixMs))/time.Second)),
 		)
 	}
+	if s.Latest != "" {
+		add("LATEST POINT", "%s", s.Latest)
+	}
 	if s.OldestUnixMs != 0 {
-		add("CAN RESTORE", "any moment since %s", clockTime(s.OldestUnixMs))
+		add("CAN RESTORE", "any moment since %s", backupTime(s.OldestUnixMs))
 	}
 	for _, g := range s.Gaps {
-		add("BUT NOT", "%s to %s", clockTime(g.FromUnixMs), clockTime(g.ToUnixMs))
+		add("BUT NOT", "%s to %s", backupTime(g.FromUnixMs), backupTime(g.ToUnixMs))
 	}
 	if s.NextBaseUnixMs != 0 {
-		add("NEXT BASE", "%s", clockTime(s.NextBaseUnixMs))
-	}
-	if s.NextRemovalUnixMs != 0 {
-		add("NEXT REMOVAL", "%s", clockTime(s.NextRemovalUnixMs))
+		add("NEXT BASE", "%s", backupTime(s.NextBaseUnixMs))
 	}
 	if s.PinnedBytes > 0 {
 		add("NOT SAVED YET", "%s of compacted history", humanize.Bytes(uint64(s.PinnedBytes)))
 	}
-	if s.Error != "" {
-		add("LAST ERROR", "%s", s.Error)
-	}
 	if s.RemovalError != "" {
 		add("REMOVAL FAILED", "%s", s.RemovalError)
 	}
+	for _, problem := range s.Problems {
+		add("PROBLEM", "%s", problem)
+	}
+	for _, note := range s.Notes {
+		add("NOTE", "%s", note)
+	}
 	return rows
 }
+
+// backupTime formats a time in the form that --at accepts.
+func backupTime(unixMs int64) string { return backup.Millis(unixMs).String() }
 
 func verifiedText(s *keelsonv1.BackupStatusResponse) string {
 	checked := slices.Clone(s.Verified)
@@ -242,6 +312,7 @@ func verifiedText(s *keelsonv1.BackupStatusResponse) string {
 type backupCheck struct {
 	Endpoint string
 	URL      string
+	Status   *keelsonv1.BackupStatusResponse
 }
 
 type backupCheckResult []backupCheck
@@ -251,5 +322,14 @@ func (a backupCheckResult) value() any { return a }
 func (a backupCheckResult) simple(w *simpleWriter) {
 	for _, one := range a {
 		w.printf("%s can write, read, list and delete in %s\n", one.Endpoint, one.URL)
+		for _, problem := range one.Status.GetProblems() {
+			w.printf("  problem: %s\n", problem)
+		}
+		for _, note := range one.Status.GetNotes() {
+			w.printf("  note: %s\n", note)
+		}
+		if s := one.Status; s != nil && len(s.Problems) == 0 {
+			w.printf("  all files of generation %s are intact, and the latest restore point is %s\n", s.Generation, s.Latest)
+		}
 	}
 }

@@ -162,6 +162,8 @@ type Operations interface {
 	BackupStatus(context.Context, *keelsonv1.BackupStatusRequest) (*keelsonv1.BackupStatusResponse, error)
 	BackupNow(context.Context, *keelsonv1.BackupNowRequest) (*keelsonv1.BackupNowResponse, error)
 	BackupCheck(context.Context, *keelsonv1.BackupCheckRequest) (*keelsonv1.BackupCheckResponse, error)
+	BackupObjects(context.Context, *keelsonv1.BackupObjectsRequest, func(*keelsonv1.BackupObjectsResponse) error) error
+	BackupRead(context.Context, *keelsonv1.BackupReadRequest, func(*keelsonv1.BackupReadResponse) error) error
 	ScrubStatus(context.Context, *keelsonv1.ScrubStatusRequest) (*keelsonv1.ScrubStatusResponse, error)
 	ScrubNow(context.Context, *keelsonv1.ScrubNowRequest) (*keelsonv1.ScrubNowResponse, error)
 	Admission(context.Context, *keelsonv1.AdmissionRequest) (*keelsonv1.AdmissionResponse, error)

@@ -300,6 +300,22 @@ func (m *fakeMember) BackupNow(context.Context, *keelsonv1.BackupNowRequest) (*k
 	return &keelsonv1.BackupNowResponse{}, m.called("BackupNow")
 }
 
+func (m *fakeMember) BackupObjects(
+	context.Context,
+	*keelsonv1.BackupObjectsRequest,
+	func(*keelsonv1.BackupObjectsResponse) error,
+) error {
+	return m.called("BackupObjects")
+}
+
+func (m *fakeMember) BackupRead(
+	context.Context,
+	*keelsonv1.BackupReadRequest,
+	func(*keelsonv1.BackupReadResponse) error,
+) error {
+	return m.called("BackupRead")
+}
+
 func (m *fakeMember) BackupCheck(
 	context.Context,
 	*keelsonv1.BackupCheckRequest,

@@ -93,6 +93,15 @@ func guardedUnary[Req, Resp any](s *service, name string, call func(context.Cont
 	})
 }
 
+// guardedStream is like guardedUnary, for a method with a stream of responses.
+func guardedStream[Req, Resp any](s *service, name string, call func(context.Context, *Req, func(*Resp) error) error) {
+	serverStream(s, name, false, func(req *Req, ss grpc.ServerStream) error {
+		return s.gate.guard.Do(name, func() error {
+			return call(ss.Context(), req, func(resp *Resp) error { return ss.SendMsg(resp) })
+		})
+	})
+}
+
 // serverStream adds a method with one request and a stream of responses. The stream's context comes
 // from admitStream.
 func serverStream[Req any](s *service, name string, learnerServes bool, call func(*Req, grpc.ServerStream) error) {

@@ -89,6 +89,8 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
 	guardedUnary(s, "BackupStatus", d.Operations.BackupStatus)
 	unary(s, "BackupNow", d.Operations.BackupNow)
 	guardedUnary(s, "BackupCheck", d.Operations.BackupCheck)
+	guardedStream(s, "BackupObjects", d.Operations.BackupObjects)
+	guardedStream(s, "BackupRead", d.Operations.BackupRead)
 	guardedUnary(s, "ScrubStatus", d.Operations.ScrubStatus)
 	unary(s, "ScrubNow", d.Operations.ScrubNow)
 	guardedUnary(s, "Admission", d.Operations.Admission)

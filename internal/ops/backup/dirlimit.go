@@ -14,7 +14,7 @@ import (
 
 // cancelGrace is how long a call may continue after its context is canceled. A working disk finishes
 // and cleans up within this time.
-const cancelGrace = 5 * time.Second
+const cancelGrace = 2 * time.Second
 
 var errHangs = errors.New("the file system is not responding (is its server running?)")
 

@@ -15,6 +15,7 @@ type Backups struct {
 	Bytes                     int64            // stored since startup
 	PinnedBytes               int64
 	Gaps                      int
+	Problems                  int // files that are missing, damaged or foreign
 }
 
 // CollectBackups registers the metrics about automatic backups. Only the member that takes the backups
@@ -35,6 +36,7 @@ func (m *Metrics) CollectBackups(read func() (Backups, bool)) {
 		bytes:    backupDesc("bytes_total", "Bytes stored in the repository."),
 		pinned:   backupDesc("pinned_bytes", "Disk space held by compacted history that is not backed up yet."),
 		gaps:     backupDesc("gaps", "Number of periods that cannot be restored."),
+		damaged:  backupDesc("damaged_files", "Number of files in the repository that are missing, damaged or foreign."),
 	})
 }
 
@@ -45,12 +47,12 @@ func backupDesc(name, help string, labels ...string) *prometheus.Desc {
 type backupCollector struct {
 	read func() (Backups, bool)
 
-	success, verified, revision, failures, took, bytes, pinned, gaps *prometheus.Desc
+	success, verified, revision, failures, took, bytes, pinned, gaps, damaged *prometheus.Desc
 }
 
 // Describe implements prometheus.Collector.
 func (c *backupCollector) Describe(to chan<- *prometheus.Desc) {
-	descs := []*prometheus.Desc{c.success, c.verified, c.revision, c.failures, c.took, c.bytes, c.pinned, c.gaps}
+	descs := []*prometheus.Desc{c.success, c.verified, c.revision, c.failures, c.took, c.bytes, c.pinned, c.gaps, c.damaged}
 	for _, d := range descs {
 		to <- d
 	}
@@ -78,6 +80,7 @@ func (c *backupCollector) Collect(to chan<- prometheus.Metric) {
 	gauge(c.took, b.LogTook.Seconds(), "log")
 	gauge(c.pinned, float64(b.PinnedBytes))
 	gauge(c.gaps, float64(b.Gaps))
+	gauge(c.damaged, float64(b.Problems))
 	to <- prometheus.MustNewConstMetric(c.bytes, prometheus.CounterValue, float64(b.Bytes))
 	for step, n := range b.Failures {
 		to <- prometheus.MustNewConstMetric(c.failures, prometheus.CounterValue, float64(n), step)

@@ -1,65 +1,27 @@
 package scheduler
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"time"
 
+	"github.com/robfig/cron/v3"
 	"go.uber.org/zap"
 
+	"keelson/internal/base/lifecycle"
 	"keelson/internal/ops/backup"
+	"keelson/internal/server/hashcheck"
 	"keelson/internal/state/transfer"
 )
 
-const (
-	// duePause is the interval at which a job checks whether it has work to do.
-	duePause = time.Second
-	// cleanupPause is the time between two cleanups.
-	cleanupPause = time.Hour
-)
+// cleanupPause is the time between two cleanups.
+const cleanupPause = time.Hour
 
 // result is what BackupNow waits for: a new base, or an error.
 type result struct {
-	backup.Manifest
-	err error
-}
-
-// keepBases is the job that takes a base whenever a base is due, and merges and removes old files.
-func (m *Manager) keepBases(ctx context.Context) (time.Duration, error) {
-	now := m.Clock.Now()
-	m.mu.Lock()
-	p, asked, failed := m.mu.progress, m.mu.waiting, m.mu.failed[m.changes.name]
-	if !p.onDuty && failed == nil {
-		if m.OnDuty() { // takeOver has not finished yet
-			m.mu.Unlock()
-			return duePause, nil
-		}
-		failed = errNotOnDuty
-	}
-	m.mu.waiting = nil
-	m.mu.Unlock()
-	if !p.onDuty {
-		notifyAll(asked, result{err: failed})
-		return duePause, nil
-	}
-	due := !now.Before(m.nextBase(p.base.Time)) || m.nextBase(now).Before(p.base.Time) // the clock was ahead then
-	if len(asked) > 0 || p.base.Name == "" || p.broken || due {
-		man, err := m.makeBase(ctx)
-		notifyAll(asked, result{man, err})
-		if err != nil {
-			return 0, err
-		}
-		m.cleaned = time.Time{}
-	}
-	if now.Sub(m.cleaned) < cleanupPause {
-		return duePause, nil
-	}
-	m.cleaned = now
-	m.cleanUp(ctx)
-	return duePause, nil
+	base *backup.Base
+	err  error
 }
 
 func notifyAll(asked []chan<- result, r result) {
@@ -68,139 +30,224 @@ func notifyAll(asked []chan<- result, r result) {
 	}
 }
 
+func (m *Manager) baseRequested() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.mu.waiting) > 0
+}
+
+// takeRequests returns the callers that are waiting for a base. The caller must notify them.
+func (m *Manager) takeRequests() []chan<- result {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	asked := m.mu.waiting
+	m.mu.waiting = nil
+	return asked
+}
+
+// task is work that runs while the log continues.
+type task struct {
+	cancel context.CancelFunc
+	done   chan struct{}
+	finish func() // records the result on the chain's goroutine, after done is closed
+}
+
+// startTask calls run on another goroutine. The function that run returns becomes the task's finish function.
+func (d *duty) startTask(ctx context.Context, run func(context.Context) (finish func())) {
+	ctx, cancel := context.WithCancel(ctx)
+	t := &task{cancel: cancel, done: make(chan struct{})}
+	d.task = t
+	go func() {
+		t.finish = run(ctx)
+		cancel()
+		close(t.done)
+		lifecycle.Signal(d.wake)
+	}()
+}
+
+// collect records the result of the task if it has ended.
+func (d *duty) collect() {
+	if d.task == nil {
+		return
+	}
+	select {
+	case <-d.task.done:
+		d.awaitTask()
+	default:
+	}
+}
+
+// awaitTask waits for the task, if there is one, and records its result.
+func (d *duty) awaitTask() {
+	if t := d.task; t != nil {
+		<-t.done
+		d.task = nil
+		t.finish()
+	}
+}
+
+func (d *duty) abandonTask() {
+	if d.task != nil {
+		d.task.cancel()
+		d.awaitTask()
+	}
+}
+
+// LongestPause returns the longest time between two bases of a schedule, or 0 if the schedule never fires.
+func LongestPause(s cron.Schedule, now time.Time) (longest time.Duration) {
+	// A year covers months and weekdays, and the limit on steps covers a month of bases that are a minute apart.
+	const period, steps = 366 * 24 * time.Hour, 50_000
+	first := s.Next(now.UTC())
+	for i, at := 0, first; i < steps && !at.IsZero() && at.Sub(first) < period; i++ {
+		next := s.Next(at)
+		longest = max(longest, next.Sub(at))
+		at = next
+	}
+	return longest
+}
+
 // nextBase returns when the next base is due, given the time of the last one.
 func (m *Manager) nextBase(last time.Time) time.Time {
 	if m.Schedule != nil {
 		return m.Schedule.Next(last.UTC())
 	}
-	return last.Add(m.Interval)
+	return last.Add(m.Retention.Interval)
+}
+
+// baseDue reports whether a base should start now.
+func (d *duty) baseDue() bool {
+	now := d.Clock.Now()
+	switch {
+	case d.baseRequested():
+		return true
+	case d.baseRetry.waiting(now):
+		return false
+	case d.base == nil, d.offChain, d.LogInterval > 0 && !d.linked:
+		return true
+	}
+	taken := d.base.Taken.Time()
+	clockWentBack := d.nextBase(now).Before(taken) || now.Sub(d.baseSeen) > d.Retention.Interval+time.Minute
+	return !now.Before(d.nextBase(taken)) || clockWentBack
+}
+
+// startBase starts a base of s. If the log is running, its tip must be at s. Unless there is an error, the base
+// releases the view.
+func (d *duty) startBase(ctx context.Context, s *snapshot) error {
+	position, startsChain := d.tip, !d.linked
+	if startsChain && d.LogInterval > 0 {
+		if _, err := d.release(ctx, s.view.Revision()); err != nil {
+			return err
+		}
+	}
+	asked := d.takeRequests()
+	d.startTask(ctx, func(ctx context.Context) func() {
+		defer s.view.Release()
+		var keys *backup.Digester
+		var b *backup.Base
+		members, err := d.compare(ctx, s.view.Revision())
+		if err == nil && startsChain {
+			keys, _, err = digestAll(ctx, s.view)
+			position = d.position(s, keys)
+		}
+		if err == nil {
+			b, err = d.writeBase(ctx, s, position, members)
+		}
+		if err != nil && ctx.Err() != nil {
+			// The next duty takes the base, or tells the callers that another member is on duty.
+			return func() { d.update(func() { d.mu.waiting = append(d.mu.waiting, asked...) }) }
+		}
+		return func() {
+			d.finishBase(b, keys, err)
+			notifyAll(asked, result{b, err})
+		}
+	})
+	return nil
+}
+
+// finishBase records the result of a base. The keys are nil unless the base starts a chain.
+func (d *duty) finishBase(b *backup.Base, keys *backup.Digester, err error) {
+	d.update(func() { d.mu.baseErr = err })
+	pause := d.baseRetry.note(d.Clock.Now(), err)
+	if err != nil {
+		d.wrongData = errors.Is(err, errWrongData)
+		d.warn(err, pause)
+		return
+	}
+	d.base, d.offChain, d.baseSeen = b, false, d.Clock.Now()
+	d.cleaned = time.Time{}
+	clear(d.stores[:])
+	if keys != nil {
+		d.tip, d.current = b.Position, b.Position.Time.Time()
+		d.own = known{d.generation, d.tip}
+	}
+	if keys != nil && d.LogInterval > 0 {
+		d.linked, d.keys, d.keysRevision = true, keys, d.tip.Revision
+	}
+	d.publish()
 }
 
 var errWrongData = errors.New("this member's data differs from the majority's, so it is not backed up. " +
 	"Compare the members with `etcdctl endpoint hashkv --cluster`, and replace this member")
 
-// makeBase stores and verifies the whole state.
-func (m *Manager) makeBase(ctx context.Context) (man backup.Manifest, err error) {
-	start := m.Clock.Now()
-	if p := m.where(); m.LogInterval > 0 && (p.base.Name == "" || p.broken) {
-		// The next log file begins after this base.
-		if _, err := m.Server.Space.KeepHistory(ctx, m.revision()+1); err != nil {
-			return man, err
-		}
-	}
-	ck, v, err := m.Server.Capture(ctx)
-	if err != nil {
-		return man, err
-	}
-	defer v.Release()
-	m.mu.Lock()
-	m.mu.state = [len(m.mu.state)]byte{}
-	m.mu.Unlock()
-	own, err := v.HashKV(ctx)
-	if err != nil {
-		return man, m.counted("base", err)
-	}
-	members, err := m.Server.HashCheck.CompareAt(ctx, v.Revision())
+// compare compares the members' data at a revision, and returns errWrongData if this member is in the minority.
+func (m *Manager) compare(ctx context.Context, revision int64) (hashcheck.Agreement, error) {
+	members, err := m.Server.HashCheck.CompareAt(ctx, revision)
 	if err == nil && members.Minority {
 		err = errWrongData
 	}
+	return members, m.counted("members", err)
+}
+
+// writeBase stores and verifies the whole state. It runs in a task.
+func (d *duty) writeBase(
+	ctx context.Context,
+	s *snapshot,
+	position backup.Position,
+	members hashcheck.Agreement,
+) (*backup.Base, error) {
+	own, err := s.view.HashKV(ctx)
 	if err != nil {
-		return man, m.counted("members", err)
+		return nil, d.counted("base", err)
 	}
-	st := &transfer.State{Checkpoint: ck, Records: v.Records}
-	info := backup.BaseInfo{Member: m.MemberID, Revision: v.Revision(), CompactRevision: own.CompactRev, Time: start}
-	repository := m.repository()
-	man, err = repository.WriteBase(ctx, info, func(w io.Writer) error {
-		return m.Server.CatchUp.WriteDB(ctx, w, transfer.DBOptions{StorageVersion: m.Server.Versions.Storage()}, st)
+	info := backup.BaseInfo{
+		Position: position, Taken: s.time, HashKV: own.Hash, EqualMembers: members.Equal, Members: members.Members,
+	}
+	state := &transfer.State{Checkpoint: s.checkpoint, Records: s.view.Records}
+	b, err := d.writer.WriteBase(ctx, info, func(w io.Writer) error {
+		return d.Server.CatchUp.WriteDB(ctx, w, transfer.DBOptions{StorageVersion: d.Server.Versions.Storage()}, state)
 	})
-	if err == nil && man.HashKV != own.Hash {
-		err = fmt.Errorf("the written file has the HashKV %d, the store %d", man.HashKV, own.Hash)
-	}
 	if err != nil {
-		return man, m.counted("base", err)
+		return nil, d.counted("base", err)
 	}
-	var verified []string
-	if members.Equal == members.Members {
-		verified = []string{"members"}
-	}
-	if err := m.counted("manifest", repository.WriteManifest(ctx, man, verified...)); err != nil {
-		return man, err
-	}
-	took := m.Clock.Now().Sub(start)
-	m.Logger.Info(
-		"backed up the whole state",
-		zap.String("base", man.Base),
-		zap.Int64("revision", man.Revision),
-		zap.Int64("bytes", man.StoredBytes),
-		zap.Int("equal-members", members.Equal),
-		zap.Int("members", members.Members),
-		zap.Duration("took", took),
-	)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.mu.base.Name == "" || m.mu.broken || m.LogInterval == 0 {
-		m.mu.saved, m.mu.savedAt, m.mu.broken = man.Revision, man.Time, false
-	}
-	m.mu.base = newestBase{
-		Base:     backup.Base{Name: man.Base, Revision: man.Revision, Time: man.Time, Bytes: man.StoredBytes},
-		verified: append([]string{"upload", "content"}, verified...), equal: members.Equal, members: members.Members,
-	}
-	m.mu.figures.Bytes += man.StoredBytes
-	m.mu.figures.BaseTook = took
-	return man, nil
+	took := d.Clock.Now().Sub(s.time)
+	d.Logger.Info("backed up the whole state",
+		zap.String("base", b.Name), zap.Int64("revision", position.Revision), zap.Int64("bytes", b.StoredBytes),
+		zap.Int("equal-members", members.Equal), zap.Int("members", members.Members), zap.Duration("took", took))
+	d.update(func() {
+		d.mu.figures.Bytes += b.StoredBytes
+		d.mu.figures.BaseTook = took
+	})
+	return b, nil
 }
 
-// cleanUp merges log files and removes old backups. A failure is not fatal, because some stores lock
+// startCleanup starts merging log files and removing old backups. A failure is not fatal, because some stores lock
 // objects against deletion for a while. BackupStatus reports it.
-func (m *Manager) cleanUp(ctx context.Context) {
-	err := m.tryCleanUp(ctx)
-	m.mu.Lock()
-	before := m.mu.removal
-	m.mu.removal = err
-	m.mu.Unlock()
-	if err != nil && before == nil && ctx.Err() == nil {
-		m.Logger.Warn(
-			"cannot remove old backups; trying again each hour",
-			zap.String("repository", m.Store.String()),
-			zap.Error(err),
-		)
-	}
-}
-
-func (m *Manager) tryCleanUp(ctx context.Context) error {
-	p := m.where()
-	c, err := backup.ReadCatalog(ctx, m.Store)
-	if err != nil {
-		return m.counted("list", err)
-	}
-	if saved, _, _ := c.Newest(); saved < p.saved {
-		m.Logger.Warn("log files are missing in the repository; a new base follows",
-			zap.Int64("from-revision", saved+1), zap.Int64("to-revision", p.saved))
-		m.breakLog()
-	}
-	repository := m.repository()
-	merged, failed := repository.Merge(ctx, c, m.Clock.Now())
-	failed = m.counted("merge", failed)
-	if merged > 0 {
-		if c, err = backup.ReadCatalog(ctx, m.Store); err != nil {
-			return m.counted("list", err)
+func (d *duty) startCleanup(ctx context.Context) {
+	d.cleaned = d.Clock.Now()
+	d.startTask(ctx, func(ctx context.Context) func() {
+		_, mergeErr := d.writer.Merge(ctx)
+		removed, expireErr := d.writer.Expire(ctx)
+		if removed != (backup.Removed{}) {
+			d.Logger.Info("removed old backups", zap.Int("bases", removed.Bases), zap.Int("log-files", removed.Logs))
 		}
-	}
-	m.mu.Lock()
-	m.mu.figures.Gaps = len(c.Gaps)
-	m.mu.Unlock()
-	old := m.Retention.Apply(c, m.Clock.Now())
-	if len(old.Names) == 0 {
-		return failed
-	}
-	n, err := repository.Delete(ctx, old.Names)
-	if n > 0 {
-		m.Logger.Info(
-			"removed old backups",
-			zap.Int("objects", n),
-			zap.Int("bases", old.Bases),
-			zap.Int("log-files", old.Logs),
-		)
-	}
-	return cmp.Or(m.counted("delete", err), failed)
+		if ctx.Err() != nil {
+			return func() {}
+		}
+		err := errors.Join(d.counted("merge", mergeErr), d.counted("delete", expireErr))
+		if err != nil {
+			d.Logger.Warn("cannot remove old backups; trying again each hour",
+				zap.Stringer("repository", d.repo), zap.Error(err))
+		}
+		return func() { d.update(func() { d.mu.cleanupErr = err }) }
+	})
 }

@@ -1,14 +1,17 @@
 // Package scheduler writes backups from a running member to a repository of package backup.
 //
-//	changes.go  every --backup-log-interval: the changes since the last log file
-//	bases.go    every --backup-interval: the whole state, verified; then merging and retention
-//	status.go   the Backup* methods of keelson.v1.Operations
+//	manager.go   the loop that owns the chain, and the flush at shutdown
+//	takeover.go  the proof that the repository ends in this member's history
+//	log.go       every --backup-log-interval: the changes since the last log file
+//	bases.go     every --backup-interval: the whole state, verified; then merging and retention
+//	recheck.go   reading the stored files again
+//	status.go    the Backup* methods of keelson.v1.Operations, with objects.go
 //
 // # The member on duty
 //
-// One member at a time takes the backups, and is said to be on duty (see Config.OnDuty). When another
-// member takes over, the object names in the repository tell it where to continue. If two members are
-// briefly on duty together, both write the same changes, which is harmless.
+// One member at a time takes the backups, and is said to be on duty (see Config.OnDuty). It continues the last chain
+// only if it can prove that the chain ends in its own history. If two members are briefly on duty together, the
+// chain gets a short branch, which is harmless. See ADR 10.
 //
 // # Guarantees
 //
@@ -16,11 +19,12 @@
 //   - Every member keeps compacted changes until they are saved, within the bounds of
 //     space.Manager.KeepHistory. Changes beyond the bounds are missing: the repository has a gap there,
 //     and a new base follows.
-//   - A base is complete only after three checks: the stored object has the right length, the written
-//     data has the right HashKV, and no majority of the members has different data.
-//   - An idle cluster stores nothing, but the time up to which changes are saved still advances.
+//   - A state is dated after it was captured, so it never contains a write that was sent after its time.
+//   - A member whose data is known to differ from the majority's writes nothing.
+//   - All pauses are measured on the monotonic clock.
 //
 // # Goroutines
 //
-// Run starts one goroutine for each of the two jobs while that job is active, and waits for them.
+// Run has one goroutine for the chain, one for dating revisions and one for rechecking. The chain's goroutine starts
+// at most one more at a time, for a base or a cleanup. Run waits for all of them.
 package scheduler

@@ -2,125 +2,317 @@ package scheduler
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"sync"
 	"time"
 
 	"github.com/robfig/cron/v3"
+	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
 	"keelson/internal/base"
 	"keelson/internal/base/clock"
+	"keelson/internal/base/lifecycle"
 	"keelson/internal/ops/backup"
 	"keelson/internal/server"
-	"keelson/internal/state/timeline"
 	"keelson/internal/telemetry/observability"
 )
 
 const (
-	// step is the tick interval of Run. Each tick records the time of the current revision and
-	// starts the jobs that are due.
-	step = time.Second
-	// After a failure a job pauses for minPause, then twice as long each time, up to maxPause.
-	minPause = time.Second
-	maxPause = 5 * time.Minute
+	// tick is the interval at which revisions are dated and the chain's loop looks for work.
+	tick = time.Second
+	// followPause is the interval at which a member that is not on duty rereads the repository, so that it can
+	// release the history that has been saved.
+	followPause = 5 * time.Minute
+	// flushTimeout limits how long a shutdown waits for the last changes to be saved.
+	flushTimeout = 3 * time.Second
+	// After a failure, the pause doubles from one tick up to these limits. An attempt at a base costs much more.
+	maxChainPause = 30 * time.Second
+	maxBasePause  = 5 * time.Minute
 )
 
 // Config configures a Manager.
 type Config struct {
-	MemberID   base.MemberID
-	ClusterID  base.ClusterID
-	Store      backup.Store // nil disables backups
-	Recipients backup.Recipients
+	MemberID  base.MemberID
+	ClusterID base.ClusterID
+	Store     backup.Store // nil disables backups
+	Key       *backup.Key  // nil means plaintext backups
 
-	Interval    time.Duration // time between two bases
-	Schedule    cron.Schedule // when to take bases, in UTC; if nil, Interval is used
+	// Schedule says when to take bases, in UTC. If it is nil, they are Retention.Interval apart.
+	Schedule    cron.Schedule
 	LogInterval time.Duration // time between two log files; if 0, only bases are taken
 	Retention   backup.Retention
 
 	// OnDuty reports whether this member makes the backups. It does not block.
-	OnDuty func() bool
-	Server *server.Server
-	Clock  clock.Clock
-	Logger *zap.Logger
+	OnDuty  func() bool
+	Server  *server.Server
+	RaftLog RaftLog
+	Clock   clock.Clock
+	Logger  *zap.Logger
+}
+
+// RaftLog reads the member's raft log, as wal.WAL does.
+type RaftLog interface {
+	ReadEntries(lo, hi base.Index, maxBytes uint64) ([]*raftpb.Entry, error)
 }
 
 // Manager makes the backups of a member. All methods may be called from any goroutine.
 type Manager struct {
 	Config
-	times          timeline.Timeline // the current revision at each second
-	changes, bases job
-	stopped        chan struct{} // closed at the end of Run
+	repo    *backup.Repository
+	marks   marks
+	readers chan struct{} // holds a token for each call that is reading the store for a client
 
-	looked  time.Time // when this member last read the repository; owned by the changes job
-	cleaned time.Time // when cleanUp last ran; owned by the bases job
+	wake      chan struct{} // makes the chain's loop look for work
+	flush     chan struct{} // closed by Flush
+	flushOnce sync.Once
+	stopped   chan struct{} // closed when the chain's loop has ended
+
+	// These fields belong to the chain's loop.
+	duty      *duty     // nil unless this member has taken over
+	followed  time.Time // when this member last read the repository while it was not on duty
+	own       known     // the last position that this process has stored or proven
+	wrongData bool      // the last comparison put this member in the minority
+	retry     backoff
+	baseRetry backoff
 
 	mu struct {
 		sync.Mutex
-		progress
-		// state is the digest of the state in the last log file. It is reset to zero after a base, so
-		// that the next log file includes the state again.
-		state   [sha256.Size]byte
-		waiting []chan<- result       // callers waiting for the next base
-		failed  map[string]error      // the last failure of each job, until it succeeds
-		removal error                 // why old files could not be merged or removed the last time
-		figures observability.Backups // excludes the values derived from progress
+		active  bool            // this member has taken over
+		waiting []chan<- result // callers waiting for the next base
+		// These errors say why the last attempt failed. Each is nil after a success.
+		chainErr, baseErr, recheckErr, cleanupErr error
+
+		figures observability.Backups
 	}
-}
-
-// progress describes what has been saved to the repository.
-type progress struct {
-	onDuty bool // this member is on duty and has read the repository since
-	base   newestBase
-	// saved is the last revision up to which all changes since base are saved. It was the current
-	// revision at the time savedAt.
-	saved   int64
-	savedAt time.Time
-	// broken means that changes after saved are lost: a new base is needed.
-	broken bool
-}
-
-// newestBase is the last complete base. Its Name is empty if there is none.
-type newestBase struct {
-	backup.Base
-	verified       []string // nil if unknown
-	equal, members int      // how many members had the same data, out of how many; 0 if unknown
 }
 
 // New returns a Manager.
 func New(cfg Config) *Manager {
-	m := &Manager{Config: cfg, stopped: make(chan struct{})}
-	m.changes.name, m.changes.run = "changes", m.saveChanges
-	m.bases.name, m.bases.run = "base", m.keepBases
-	m.mu.failed, m.mu.figures.Failures = map[string]error{}, map[string]int64{}
+	m := &Manager{
+		Config: cfg, repo: backup.NewRepository(cfg.Store, cfg.Key), readers: make(chan struct{}, maxReaders),
+		wake: make(chan struct{}, 1), flush: make(chan struct{}), stopped: make(chan struct{}),
+		retry: backoff{limit: maxChainPause}, baseRetry: backoff{limit: maxBasePause},
+	}
+	m.mu.figures.Failures = map[string]int64{}
 	return m
 }
 
 // Run makes backups until ctx ends. It needs a Store.
 func (m *Manager) Run(ctx context.Context) {
-	defer close(m.stopped)
-	if m.LogInterval > 0 {
-		_, _ = m.Server.Space.KeepHistory(ctx, 0) // fails only when the member stops
-	}
-	t := m.Clock.NewTicker(step)
+	var others sync.WaitGroup
+	defer others.Wait()
+	others.Go(func() { m.every(ctx, tick, m.noteRevision) })
+	others.Go(func() {
+		r := newRechecker(m)
+		m.every(ctx, recheckPause, func() { r.round(ctx) })
+	})
+	m.keepChain(ctx)
+}
+
+// every calls f at the given interval until ctx ends.
+func (m *Manager) every(ctx context.Context, interval time.Duration, f func()) {
+	t := m.Clock.NewTicker(interval)
 	defer t.Stop()
-	var jobs sync.WaitGroup
-	defer jobs.Wait()
 	for {
-		now := m.Clock.Now()
-		m.times.Note(now, m.revision())
-		for _, j := range []*job{&m.changes, &m.bases} {
-			if j.begin(now) {
-				jobs.Go(func() { m.do(ctx, j) })
-			}
-		}
 		select {
 		case <-t.C():
+			f()
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// keepChain is the loop that owns the chain. It returns when ctx ends, or after a flush.
+func (m *Manager) keepChain(ctx context.Context) {
+	defer close(m.stopped)
+	defer m.resign()
+	t := m.Clock.NewTicker(tick)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C():
+		case <-m.wake:
+		case <-m.flush:
+			if err := m.finish(ctx); err != nil {
+				m.Logger.Warn("the last changes could not be backed up before the shutdown", zap.Error(err))
+			}
+			return
+		case <-ctx.Done():
+			return
+		}
+		if m.mayWrite() {
+			m.work(ctx)
+		} else {
+			m.follow(ctx)
+		}
+	}
+}
+
+// unfit reports whether this member's data must not be backed up.
+func (m *Manager) unfit() bool {
+	return m.Server.HashCheck.Equality().Outvoted || m.Server.Health.Withdrawn()
+}
+
+func (m *Manager) mayWrite() bool { return m.OnDuty() && !m.unfit() }
+
+// work does one step on duty, unless it is too soon after a failure.
+func (m *Manager) work(ctx context.Context) {
+	if m.duty != nil {
+		m.duty.collect()
+	}
+	if m.retry.waiting(m.Clock.Now()) && !m.baseRequested() {
+		return
+	}
+	err := m.step(ctx)
+	if ctx.Err() != nil || errors.Is(err, errNotOnDuty) {
+		return
+	}
+	m.update(func() { m.mu.chainErr = err })
+	pause := m.retry.note(m.Clock.Now(), err)
+	if err != nil {
+		m.warn(err, pause)
+		notifyAll(m.takeRequests(), result{err: err})
+	}
+}
+
+func (m *Manager) warn(err error, pause time.Duration) {
+	m.Logger.Warn("a backup failed; trying again",
+		zap.Stringer("repository", m.repo), zap.Error(err), zap.Duration("after", pause))
+}
+
+// step takes over if necessary, and does the work that is due.
+func (m *Manager) step(ctx context.Context) error {
+	if m.wrongData {
+		if _, err := m.compare(ctx, m.revision()); err != nil {
+			return err
+		}
+		m.wrongData = false
+	}
+	if m.duty != nil && m.duty.generation != m.Server.Generation().ID {
+		m.resign()
+	}
+	if m.duty == nil {
+		if err := m.takeOver(ctx); err != nil {
+			return err
+		}
+	}
+	err := m.duty.step(ctx)
+	if errors.Is(err, backup.ErrGone) {
+		m.resign()
+	}
+	return err
+}
+
+// resign ends this member's duty, if it has one. The next step takes over again.
+func (m *Manager) resign() {
+	if m.duty == nil {
+		return
+	}
+	m.duty.abandonTask()
+	m.duty = nil
+	m.update(func() { m.mu.active = false })
+}
+
+// follow is the step of a member that is not on duty. It releases the history that has been saved meanwhile.
+func (m *Manager) follow(ctx context.Context) {
+	if m.duty != nil && !m.Server.HasLeader() {
+		// The quorum may be lost for good, in which case nobody else will save the last changes.
+		if err := m.duty.saveRest(ctx); err != nil {
+			m.Logger.Warn("the last changes could not be backed up after the leader was lost", zap.Error(err))
+		}
+	}
+	m.resign()
+	notifyAll(m.takeRequests(), result{err: errNotOnDuty})
+	m.retry.reset()
+	m.baseRetry.reset()
+	m.update(func() { m.mu.chainErr, m.mu.baseErr, m.mu.recheckErr, m.mu.cleanupErr = nil, nil, nil, nil })
+
+	id := m.Server.Generation().ID
+	if m.LogInterval == 0 || id == 0 || !m.elapsed(m.followed, followPause) {
+		return
+	}
+	m.followed = m.Clock.Now()
+	g, err := m.readLimited(ctx, id)
+	if err != nil {
+		m.Logger.Warn("cannot read the backup repository", zap.Stringer("repository", m.repo), zap.Error(err))
+		return
+	}
+	if last, ok := g.LastChain(); ok {
+		// The repository can be ahead of this member, or even belong to another history.
+		_, _ = m.release(ctx, min(last.End.Revision, m.revision())) // This fails only when the member stops.
+	}
+}
+
+// readLimited reads a generation, but gives up after readTimeout.
+func (m *Manager) readLimited(ctx context.Context, id base.GenerationID) (*backup.Generation, error) {
+	ctx, cancel := m.withTimeout(ctx, readTimeout)
+	defer cancel()
+	return m.repo.Generation(ctx, id)
+}
+
+func (m *Manager) withTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	life := lifecycle.New(m.Clock)
+	ctx, cancel := life.WithTimeout(ctx, d)
+	return ctx, func() {
+		cancel()
+		life.Stop()
+	}
+}
+
+// release lets go of the history up to a revision, and reports whether this member has all later changes.
+func (m *Manager) release(ctx context.Context, saved int64) (complete bool, err error) {
+	m.marks.dropThrough(saved)
+	from, err := m.Server.Space.KeepHistory(ctx, saved+1)
+	return from <= saved+1, err
+}
+
+// Flush saves the last changes and ends the backups. Call it before the server stops. It returns within
+// flushTimeout, even if the store hangs or there is no quorum.
+func (m *Manager) Flush() {
+	if m.Store == nil || m.Server.HasFailed() {
+		return
+	}
+	m.mu.Lock()
+	active := m.mu.active
+	m.mu.Unlock()
+	if !active && !m.OnDuty() {
+		return
+	}
+	m.flushOnce.Do(func() { close(m.flush) })
+	t := m.Clock.NewTimer(flushTimeout)
+	defer t.Stop()
+	select {
+	case <-m.stopped:
+	case <-t.C():
+	}
+}
+
+// finish saves the last changes and a heartbeat. Once this member has taken over, that needs no quorum.
+func (m *Manager) finish(ctx context.Context) error {
+	if m.unfit() || m.wrongData || m.LogInterval == 0 {
+		return nil
+	}
+	if m.duty == nil && !m.OnDuty() {
+		return nil
+	}
+	if m.duty == nil {
+		if err := m.step(ctx); err != nil || m.duty == nil {
+			return err
+		}
+	}
+	d := m.duty
+	if !d.linked {
+		d.awaitTask() // The log can continue only from a complete base.
+	}
+	if err := d.saveRest(ctx); err != nil {
+		return err
+	}
+	if m.Server.HasLeader() && !m.OnDuty() {
+		return nil // The heartbeat belongs to the successor.
+	}
+	return d.writer.Heartbeat(ctx, d.current)
 }
 
 // revision returns the current revision.
@@ -130,91 +322,54 @@ func (m *Manager) revision() int64 {
 	return v.Revision()
 }
 
-// job is a function that runs repeatedly, but never concurrently with itself.
-type job struct {
-	name string
-	run  func(context.Context) (pause time.Duration, err error)
-
-	mu       sync.Mutex
-	running  bool
-	again    bool // the soon method was called while the job was running
-	next     time.Time
-	failures int // since the last success
+// noteRevision dates the current revision. The clock is read second, so the mark has no later write.
+func (m *Manager) noteRevision() {
+	revision := m.revision()
+	m.marks.note(revision, m.Clock.Now())
 }
 
-// begin reports whether the job is due. If so, it marks the job as running.
-func (j *job) begin(now time.Time) bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.running || now.Before(j.next) {
-		return false
-	}
-	j.running, j.again = true, false
-	return true
+// elapsed reports whether d has passed since an earlier reading of the clock, or that reading is zero. It allows for
+// a tick that comes slightly early.
+func (m *Manager) elapsed(since time.Time, d time.Duration) bool {
+	passed := m.Clock.Now().Sub(since)
+	return since.IsZero() || passed >= d-tick/2 || passed < 0
 }
 
-// end marks the job as done and returns the delay until its next run, with backoff if err is not nil.
-func (j *job) end(now time.Time, pause time.Duration, err error) time.Duration {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.running = false
-	if err == nil {
-		j.failures = 0
-	} else {
-		pause = min(minPause<<min(j.failures, 16), maxPause)
-		pause += time.Duration(now.UnixNano()) % (pause/4 + 1) // jitter, so that clusters do not retry in step
-		j.failures++
-	}
-	j.next = now.Add(pause)
-	if j.again {
-		j.next = now
-	}
-	return pause
-}
-
-// soon makes the job due.
-func (j *job) soon() {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.next, j.again = time.Time{}, true
-}
-
-func (m *Manager) do(ctx context.Context, j *job) {
-	pause, err := j.run(ctx)
-	if ctx.Err() != nil {
-		return
-	}
-	pause = j.end(m.Clock.Now(), pause, err)
-	if err != nil {
-		m.Logger.Warn("a backup failed; trying again", zap.String("repository", m.Store.String()),
-			zap.String("job", j.name), zap.Error(err), zap.Duration("after", pause))
-	}
+// update calls f with m.mu held.
+func (m *Manager) update(f func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.mu.failed, j.name)
-	if err != nil {
-		m.mu.failed[j.name] = err
-	}
+	f()
 }
 
 // counted returns err, after counting it in the metrics as a failure of the given step.
 func (m *Manager) counted(step string, err error) error {
 	if err != nil && !errors.Is(err, context.Canceled) {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.mu.figures.Failures[step]++
+		m.update(func() { m.mu.figures.Failures[step]++ })
 	}
 	return err
 }
 
-// repository returns a Repository for one job.
-func (m *Manager) repository() *backup.Repository {
-	return &backup.Repository{Store: m.Store, Cluster: m.ClusterID, Recipients: m.Recipients}
+// backoff spaces out the attempts after a failure.
+type backoff struct {
+	limit  time.Duration
+	pause  time.Duration // 0 after a success
+	failed time.Time
 }
 
-// where returns what this member knows of the repository.
-func (m *Manager) where() progress {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.mu.progress
+// note records the result of an attempt, and returns the pause before the next one.
+func (b *backoff) note(now time.Time, err error) time.Duration {
+	if err == nil {
+		b.reset()
+		return 0
+	}
+	b.pause, b.failed = min(max(2*b.pause, tick), b.limit), now
+	return b.pause
+}
+
+func (b *backoff) reset() { b.pause = 0 }
+
+func (b *backoff) waiting(now time.Time) bool {
+	passed := now.Sub(b.failed)
+	return passed >= 0 && passed < b.pause
 }

@@ -3,9 +3,8 @@ package scheduler
 import (
 	"cmp"
 	"context"
-	"errors"
+	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	keelsonv1 "keelson/api/keelson/v1"
@@ -18,10 +17,21 @@ import (
 var (
 	errOff       = errs.New(errs.FailedPrecondition, "there are no automatic backups: start all members with --backup-url")
 	errNotOnDuty = errs.New(errs.FailedPrecondition, "another member makes the backups")
+	errBusy      = errs.New(errs.ResourceExhausted, "too many requests are already waiting for the next backup")
 )
 
-// statusTimeout limits the time that BackupStatus waits for the repository.
-const statusTimeout = 10 * time.Second
+const (
+	// readTimeout limits the time that the status waits for the repository.
+	readTimeout = 10 * time.Second
+	// maxListed is how many damaged files and how many gaps the status describes. It counts the others.
+	maxListed = 10
+	// maxWaiting limits the requests for the next base. Further requests are rejected.
+	maxWaiting = 100
+	// lagMargin is added to three log intervals before the log counts as behind. It covers an election and a takeover.
+	lagMargin = 15 * time.Second
+	// baseMargin is how long after its scheduled time a base counts as overdue.
+	baseMargin = time.Hour
+)
 
 // check returns an error if there are no automatic backups, or the caller does not have the role root.
 func (m *Manager) check(ctx context.Context) error {
@@ -34,7 +44,7 @@ func (m *Manager) check(ctx context.Context) error {
 	return nil
 }
 
-// BackupStatus implements rpc.Operations. If the repository is unreachable, it returns the last known status.
+// BackupStatus implements rpc.Operations.
 func (m *Manager) BackupStatus(
 	ctx context.Context,
 	_ *keelsonv1.BackupStatusRequest,
@@ -42,53 +52,151 @@ func (m *Manager) BackupStatus(
 	if err := m.check(ctx); err != nil {
 		return nil, err
 	}
-	life := lifecycle.New(m.Clock)
-	defer life.Stop()
-	limited, cancel := life.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	c, err := backup.ReadCatalog(limited, m.Store)
-	m.mu.Lock()
-	p, removal := m.mu.progress, m.mu.removal
-	err = cmp.Or(err, m.mu.failed[m.bases.name], m.mu.failed[m.changes.name])
-	m.mu.Unlock()
-	out := &keelsonv1.BackupStatusResponse{
-		MemberId: uint64(m.MemberID), OnDuty: m.OnDuty(), Url: m.Store.String(), Recipients: int32(len(m.Recipients)),
-		PinnedBytes: m.Server.Space.HistoryBytes(),
-	}
-	if c != nil {
-		m.describe(out, c, &p)
-	}
-	if p.base.Name != "" {
-		out.BaseRevision, out.BaseUnixMs, out.BaseBytes = p.base.Revision, p.base.Time.UnixMilli(), p.base.Bytes
-		out.Verified, out.EqualMembers, out.Members = p.base.verified, int32(p.base.equal), int32(p.base.members)
-		out.LogRevision, out.LogUnixMs = p.saved, p.savedAt.UnixMilli()
-		out.NextBaseUnixMs = m.nextBase(p.base.Time).UnixMilli()
-	}
-	if err != nil {
-		out.Error = err.Error()
-	}
-	if removal != nil {
-		out.RemovalError = removal.Error()
-	}
-	return out, nil
+	return m.status(ctx), nil
 }
 
-// describe adds what the names in the repository show. It updates p if this member is not on duty.
-func (m *Manager) describe(out *keelsonv1.BackupStatusResponse, c *backup.Catalog, p *progress) {
-	if newest, ok := progressOf(c); ok && !p.onDuty {
-		if newest.base.Name == p.base.Name {
-			newest.base = p.base
+// report is a status that is being put together.
+type report struct {
+	*keelsonv1.BackupStatusResponse
+}
+
+func (r report) problem(format string, args ...any) {
+	r.Problems = append(r.Problems, fmt.Sprintf(format, args...))
+}
+
+func (r report) note(format string, args ...any) {
+	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
+}
+
+// status describes the repository as it is now.
+func (m *Manager) status(ctx context.Context) *keelsonv1.BackupStatusResponse {
+	r := report{&keelsonv1.BackupStatusResponse{
+		MemberId: uint64(m.MemberID), OnDuty: m.OnDuty(), Url: m.Store.String(),
+		PinnedBytes: m.Server.Space.HistoryBytes(),
+	}}
+	if m.Key != nil {
+		r.Recipients = 1
+	}
+	m.describeMember(r)
+	id := m.Server.Generation().ID
+	if id == 0 {
+		r.Problems = []string{errNoGeneration.Error()}
+		return r.BackupStatusResponse
+	}
+	r.Generation = id.String()
+
+	ctx, cancel := m.withTimeout(ctx, readTimeout)
+	defer cancel()
+	g, err := m.repo.Generation(ctx, id)
+	if err != nil {
+		r.Error = cmp.Or(r.Error, err.Error())
+		r.problem("the repository cannot be read: %v", err)
+		return r.BackupStatusResponse
+	}
+	m.describeChain(r, g)
+	describeDamage(r, g)
+	m.describeOthers(ctx, r, g)
+	return r.BackupStatusResponse
+}
+
+// describeMember adds what this member knows without reading the repository.
+func (m *Manager) describeMember(r report) {
+	m.mu.Lock()
+	failed, recheck, cleanup := cmp.Or(m.mu.chainErr, m.mu.baseErr), m.mu.recheckErr, m.mu.cleanupErr
+	m.mu.Unlock()
+	switch {
+	case !m.Server.HasLeader():
+		r.problem("no member is making backups, because this member knows of no leader")
+	case r.OnDuty && m.unfit():
+		r.problem("no member is making backups, because the responsible member has withdrawn or has wrong data")
+	case failed != nil:
+		r.Error = failed.Error()
+		r.problem("the last backup failed: %v", failed)
+	case recheck != nil:
+		r.problem("the stored files could not be read again: %v", recheck)
+	}
+	if cleanup != nil {
+		r.RemovalError = cleanup.Error()
+	}
+}
+
+// describeChain adds what can be restored, and whether that is recent enough.
+func (m *Manager) describeChain(r report, g *backup.Generation) {
+	last, ok := g.LastChain()
+	if !ok {
+		r.problem("nothing can be restored, because there is no complete base yet")
+		return
+	}
+	if g.Unverified {
+		r.problem("the backups are signed, but this member has no --backup-key")
+	}
+	b, now := g.NewestBase(), m.Clock.Now()
+	r.BaseRevision, r.BaseUnixMs, r.BaseBytes = b.Position.Revision, int64(b.Taken), b.StoredBytes
+	r.Verified, r.EqualMembers, r.Members = []string{"upload", "content"}, int32(b.EqualMembers), int32(b.Members)
+	if b.EqualMembers == b.Members {
+		r.Verified = append(r.Verified, "members")
+	}
+	next := m.nextBase(b.Taken.Time())
+	r.NextBaseUnixMs = next.UnixMilli()
+	if now.Sub(next) > baseMargin {
+		r.problem("a base has been due since %s", backup.FormatTime(next))
+	}
+
+	until := g.Until().Time()
+	m.update(func() {
+		// The member on duty knows more than its last heartbeat says.
+		if f := &m.mu.figures; m.mu.active && f.Revision == last.End.Revision && f.LogAt.After(until) {
+			until = f.LogAt
 		}
-		*p = newest
+	})
+	r.Latest, r.LogRevision = g.PointAt(last.End).String(), last.End.Revision
+	r.LogUnixMs, r.OldestUnixMs = until.UnixMilli(), int64(g.Since())
+	if m.LogInterval == 0 {
+		return
 	}
-	if oldest := c.Oldest(); !oldest.IsZero() {
-		out.OldestUnixMs = oldest.UnixMilli()
+	limit := 3*m.LogInterval + lagMargin
+	unsaved, ok := m.marks.firstAfter(last.End.Revision)
+	if ok && now.Sub(unsaved) > limit || now.Sub(until) > limit+backup.HeartbeatInterval {
+		r.problem("the log is behind: changes since %s are not backed up", backup.FormatTime(until))
 	}
-	for _, g := range c.Gaps {
-		out.Gaps = append(out.Gaps, &keelsonv1.BackupGap{FromUnixMs: g.Start.UnixMilli(), ToUnixMs: g.End.UnixMilli()})
+}
+
+// describeDamage adds the files that are missing or damaged, and the gaps.
+func describeDamage(r report, g *backup.Generation) {
+	for _, p := range g.Problems[:min(len(g.Problems), maxListed)] {
+		r.problem("%v", p.DamagedError)
 	}
-	if next := m.Retention.Apply(c, m.Clock.Now()).Next; !next.IsZero() {
-		out.NextRemovalUnixMs = next.UnixMilli()
+	for _, gap := range g.Gaps[:min(len(g.Gaps), maxListed)] {
+		r.problem("%v", gap)
+	}
+	if more := max(len(g.Problems)-maxListed, 0) + max(len(g.Gaps)-maxListed, 0); more > 0 {
+		r.problem("there are %d more damaged files or gaps", more)
+	}
+	for _, gap := range g.Gaps {
+		r.Gaps = append(r.Gaps, &keelsonv1.BackupGap{FromUnixMs: int64(gap.After.Time), ToUnixMs: int64(gap.Before.Time)})
+	}
+}
+
+// describeOthers says what a restore of the latest state would do, which also depends on the other generations.
+func (m *Manager) describeOthers(ctx context.Context, r report, g *backup.Generation) {
+	own := &backup.Catalog{Generations: []*backup.Generation{g}}
+	if _, err := m.repo.Resolve(ctx, own, backup.Selector{}, m.Clock.Now()); err != nil {
+		if len(r.Problems) == 0 {
+			r.problem("%v", err)
+		}
+		return
+	}
+	if g.Err() != nil {
+		r.note("the latest state, %s, can still be restored", r.Latest)
+	}
+	c, err := m.repo.Catalog(ctx)
+	if err != nil {
+		r.note("the other generations in the repository cannot be read: %v", err)
+		return
+	}
+	latest, err := m.repo.Resolve(ctx, c, backup.Selector{}, m.Clock.Now())
+	if len(c.Generations) > 1 && (err != nil || latest.Generation != g.ID) {
+		r.note("the repository also has other generations, so restore %s instead of `latest`", g.ID)
 	}
 }
 
@@ -100,19 +208,32 @@ func (m *Manager) BackupNow(ctx context.Context, r *keelsonv1.BackupNowRequest) 
 	if !m.OnDuty() {
 		return nil, errNotOnDuty
 	}
+	if m.unfit() {
+		return nil, errs.New(errs.FailedPrecondition, "this member has withdrawn or has wrong data, so it is not backed up")
+	}
 	done := make(chan result, 1)
-	m.mu.Lock()
-	m.mu.waiting = append(m.mu.waiting, done)
-	m.mu.Unlock()
-	m.bases.soon()
+	var busy bool
+	m.update(func() {
+		busy = len(m.mu.waiting) >= maxWaiting
+		if !busy {
+			m.mu.waiting = append(m.mu.waiting, done)
+		}
+	})
+	if busy {
+		return nil, errBusy
+	}
+	lifecycle.Signal(m.wake)
 	out := &keelsonv1.BackupNowResponse{MemberId: uint64(m.MemberID)}
 	if !r.Wait {
 		return out, nil
 	}
 	select {
 	case r := <-done:
-		out.Revision, out.Bytes = r.Revision, r.StoredBytes
-		return out, r.err
+		if r.err != nil {
+			return nil, r.err
+		}
+		out.Revision, out.Bytes = r.base.Position.Revision, r.base.StoredBytes
+		return out, nil
 	case <-m.stopped:
 		return nil, errs.ErrStopped
 	case <-ctx.Done():
@@ -125,18 +246,21 @@ func (m *Manager) BackupCheck(
 	ctx context.Context,
 	_ *keelsonv1.BackupCheckRequest,
 ) (*keelsonv1.BackupCheckResponse, error) {
-	if err := m.check(ctx); err != nil {
+	done, err := m.admit(ctx)
+	if err != nil {
 		return nil, err
 	}
-	err := m.repository().Check(ctx)
-	var missing *backup.PermissionError
-	switch {
-	case errors.As(err, &missing):
-		return nil, errs.New(errs.PermissionDenied, err.Error())
-	case err != nil:
-		return nil, errs.New(errs.Unavailable, err.Error())
+	defer done()
+	if err := m.repo.CheckAccess(ctx, m.MemberID); err != nil {
+		return nil, storeError(err)
 	}
-	return &keelsonv1.BackupCheckResponse{MemberId: uint64(m.MemberID), Url: m.Store.String()}, nil
+	if id := m.Server.Generation().ID; id != 0 {
+		if _, err := m.repo.Recheck(ctx, id, nil); err != nil {
+			return nil, storeError(err)
+		}
+		m.update(func() { m.mu.recheckErr = nil })
+	}
+	return &keelsonv1.BackupCheckResponse{MemberId: uint64(m.MemberID), Url: m.Store.String(), Status: m.status(ctx)}, nil
 }
 
 // Figures returns the current metric values, and whether this member is on duty.
@@ -144,11 +268,7 @@ func (m *Manager) Figures() (observability.Backups, bool) {
 	onDuty, pinned := m.OnDuty(), m.Server.Space.HistoryBytes()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	p, f := &m.mu.progress, m.mu.figures
-	f.BaseAt, f.LogAt, f.Revision, f.PinnedBytes = p.base.Time, p.savedAt, p.saved, pinned
-	f.Failures = maps.Clone(f.Failures)
-	if slices.Contains(p.base.verified, "members") {
-		f.VerifiedAt = p.base.Time
-	}
+	f := m.mu.figures
+	f.PinnedBytes, f.Failures = pinned, maps.Clone(f.Failures)
 	return f, onDuty
 }
