@@ -306,8 +306,8 @@ func (b *backupRestore) checkStart() error {
 	return nil
 }
 
-// restored is the result of `backup restore`.
-type restored struct {
+// restoreResult is the result of `backup restore`.
+type restoreResult struct {
 	DryRun        bool          `json:"dry_run"`
 	Point         string        `json:"point"`
 	Time          string        `json:"time"`
@@ -329,9 +329,9 @@ type nextRestore struct {
 	Command []string `json:"command"`
 }
 
-func (b *backupRestore) result() restored {
+func (b *backupRestore) result() restoreResult {
 	m := b.member
-	r := restored{
+	r := restoreResult{
 		DryRun: b.dryRun, Point: b.found.Point.String(), Time: b.found.Time.String(), LeftOut: b.found.Newer,
 		Keys: b.liveKeys, Name: m.name, DataDir: m.dataDir, Members: m.cluster, Cluster: b.plan.ClusterID.String(),
 		StartRevision: m.start, Others: []nextRestore{}, first: !b.flags.Changed("start-revision"),
@@ -352,7 +352,7 @@ func (b *backupRestore) result() restored {
 	return r
 }
 
-func (r restored) text(found backup.Resolution) string {
+func (r restoreResult) text(found backup.Resolution) string {
 	var b strings.Builder
 	keys := english.Plural(r.Keys, "key", "")
 	if r.DryRun {

@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"log"
 	"net"
@@ -19,10 +18,12 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs"
+	"keelson/internal/ops/backup"
 	"keelson/internal/ops/lostquorum"
 	"keelson/internal/storage/checkpoint"
 	"keelson/internal/storage/etcddb"
 	"keelson/internal/testing/adopttest"
+	"keelson/internal/testing/backuptest"
 )
 
 // recoverWith runs `etcdutl recover` with no other member reachable.
@@ -119,8 +120,11 @@ func TestRecoverEtcd(t *testing.T) {
 			t.Errorf("the output lacks the commands that add b and start c:\n%s", out)
 		}
 	}
-	if _, got, stderr := onDisk(vfs.OS{}, "hashkv", dir); !strings.Contains(got, ", 1000000011, 1000000011\n") {
-		t.Errorf("hashkv printed %q, stderr %q; want revision 1000000011", got, stderr)
+	var p lostquorum.Plan
+	encoded, err := vfs.ReadFile(vfs.OS{}, plan, maxPlanBytes)
+	must(t, errors.Join(err, json.Unmarshal(encoded, &p)))
+	if got, least := revisionOf(t, dir), backup.StartRevision(11, p.Made); got != p.NewRevision || got < least {
+		t.Errorf("the member is at revision %d, want the plan's %d, which must be at least %d", got, p.NewRevision, least)
 	}
 	names, err := vfs.OS{}.List(dir)
 	must(t, err)
@@ -134,70 +138,54 @@ func TestRecoverEtcd(t *testing.T) {
 	}
 }
 
-// TestRecoverFromBackup checks that a backup that is newer than all survivors is used instead of their data.
+// TestRecoverFromBackup checks that a backup is used if it is newer than all survivors and of their generation.
 func TestRecoverFromBackup(t *testing.T) {
-	dir, work := lostMember(t), filepath.ToSlash(t.TempDir())
-	url, identity, _ := backupOf(t)
-	_, report, _ := recoverWith("", "report", dir)
-	must(t, vfs.WriteFile(vfs.OS{}, work+"/a.json", []byte(report)))
-	rc, out, stderr := recoverWith(
-		"",
-		"plan",
-		work+"/a.json",
-		"-o",
-		work+"/plan",
-		"-w",
-		"json",
-		"--with-backup",
-		url,
-		"--identity",
-		identity,
-	)
-	var p lostquorum.Plan
-	if err := json.Unmarshal(
-		[]byte(out),
-		&p,
-	); rc != 0 || err != nil || p.KeptRevision != 51 ||
-		p.NewRevision != 51+revisionBump {
-		t.Fatalf("recover plan: exit code %d, output:\n%s%s\nwant 0 and a plan that keeps revision 51",
-			rc, out, stderr)
+	dir, f := lostMember(t), newBackups(t)
+	// This generation has the survivor's cluster ID and more revisions, but another history.
+	other := backuptest.NewCluster(t, 0xbbbb<<48)
+	other.Config.Cluster = adopttest.ClusterID
+	other.Connect(f.writer).Write(60)
+	other.Base()
+
+	_, text, _ := recoverWith("", "report", dir)
+	var report lostquorum.Report
+	must(t, json.Unmarshal([]byte(text), &report))
+	plan := func(id base.GenerationID, revision int64, args ...string) (rc int, output string) {
+		report.Lineage.ID, report.Revision = id, revision
+		b, err := json.Marshal(report)
+		must(t, errors.Join(err, vfs.WriteFile(vfs.OS{}, f.dir+"/a.json", b)))
+		args = append(args, f.dir+"/a.json", "--with-backup", f.url, "--identity", f.identity)
+		rc, stdout, stderr := recoverWith("", append([]string{"plan"}, args...)...)
+		return rc, stdout + stderr
 	}
-	if rc, out, stderr := recoverWith("", "apply", work+"/plan", dir, "--yes", "--identity", identity); rc != 0 {
+	for _, c := range []struct {
+		id       base.GenerationID
+		revision int64
+		rc       int
+		want     string
+	}{
+		{0, 11, 1, "do not know their generation"},
+		{7, 11, 1, "has no backups of the survivors' generation"},
+		{firstGeneration, 55, 0, "The backup does not have them: it ends at revision 51."},
+	} {
+		if rc, out := plan(c.id, c.revision); rc != c.rc || !strings.Contains(out, c.want) {
+			t.Errorf("generation %s: exit code %d, output:\n%s\nwant %d and %q", c.id, rc, out, c.rc, c.want)
+		}
+	}
+
+	rc, out := plan(firstGeneration, 11, "-o", f.dir+"/plan", "-w", "json")
+	var p lostquorum.Plan
+	if err := json.Unmarshal([]byte(out), &p); rc != 0 || err != nil || p.KeptRevision != 51 {
+		t.Fatalf("recover plan: exit code %d, output:\n%s\nwant 0 and a plan that keeps revision 51", rc, out)
+	}
+	apply := []string{"apply", f.dir + "/plan", dir, "--yes"}
+	if rc, _, stderr := recoverWith("", apply...); rc != 1 || !strings.Contains(stderr, "--identity") {
+		t.Errorf("recover apply without the key: exit code %d, stderr %q; want 1 and a request for it", rc, stderr)
+	}
+	if rc, out, stderr := recoverWith("", append(apply, "--identity", f.identity)...); rc != 0 {
 		t.Fatalf("recover apply: exit code %d, want 0; output:\n%s%s", rc, out, stderr)
 	}
-	if _, got, stderr := onDisk(vfs.OS{}, "hashkv", dir); !strings.Contains(got, ", 1000000051, ") {
-		t.Errorf("hashkv printed %q, stderr %q; want revision 1000000051", got, stderr)
-	}
-	newer := strings.Replace(report, fmt.Sprintf(`"revision": %d`, p.Survivor.Revision), `"revision": 60`, 1)
-	must(t, vfs.WriteFile(vfs.OS{}, work+"/c.json", []byte(newer)))
-	if _, out, _ := recoverWith(
-		"",
-		"plan",
-		work+"/c.json",
-		"--with-backup",
-		url,
-		"--identity",
-		identity,
-	); !strings.Contains(
-		out,
-		"The backup does not have them: it ends at revision 51.",
-	) {
-		t.Errorf("the output does not say that the backup ends at revision 51:\n%s", out)
-	}
-	foreign := strings.Replace(report, `"cluster": "def"`, `"cluster": "fed"`, 1)
-	must(t, vfs.WriteFile(vfs.OS{}, work+"/b.json", []byte(foreign)))
-	if rc, _, stderr := recoverWith(
-		"",
-		"plan",
-		work+"/b.json",
-		"--with-backup",
-		url,
-		"--identity",
-		identity,
-	); rc != 1 ||
-		!strings.Contains(stderr, `backups of cluster "def"`) {
-		t.Errorf("exit code %d, stderr %q; want 1 and an error about the backups of another cluster", rc, stderr)
-	}
+	f.checkMember(dir, 51, p.NewRevision, base.ReasonRecover)
 }
 
 // TestRecoverRejects checks that a plan applies only to the directories and the state that it was made from.

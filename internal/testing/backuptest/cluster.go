@@ -63,6 +63,8 @@ type Cluster struct {
 	Tip        backup.Position // where the next log file starts
 	Now        time.Time       // advances by one second with each write
 	ValueBytes int             // the size of the values
+	Members    []membership.Member
+	Alarms     []alarm.Alarm
 
 	t         testing.TB
 	rng       *rand.Rand
@@ -82,7 +84,8 @@ func NewCluster(t testing.TB, id base.GenerationID) *Cluster {
 			Retention: backup.Retention{Period: 7 * 24 * time.Hour, Interval: 24 * time.Hour},
 		},
 		Now: Start, ValueBytes: 50,
-		t: t, rng: rand.New(rand.NewPCG(uint64(id), 0)), index: 5, records: make([][]revlog.Record, 2),
+		Members: []membership.Member{{ID: 1, PeerURLs: []string{"http://localhost:2380"}, Name: "m1"}},
+		t:       t, rng: rand.New(rand.NewPCG(uint64(id), 0)), index: 5, records: make([][]revlog.Record, 2),
 		compacted: checkpoint.NeverCompacted, leases: lease.NewStore(0),
 	}
 }
@@ -178,8 +181,17 @@ func (c *Cluster) retained(revision, compacted int64) []revlog.Record {
 
 func (c *Cluster) checkpoint() *checkpoint.Checkpoint {
 	members := membership.NewStore(0)
-	m1 := membership.Member{ID: 1, PeerURLs: []string{"http://localhost:2380"}, Name: "m1"}
-	members.Apply(raftpb.ConfChangeAddNode, membership.Change{Member: m1})
+	for _, m := range c.Members {
+		change := raftpb.ConfChangeAddNode
+		if m.IsLearner {
+			change = raftpb.ConfChangeAddLearnerNode
+		}
+		members.Apply(change, membership.Change{Member: m})
+	}
+	alarms := alarm.NewStore()
+	for _, a := range c.Alarms {
+		alarms.Activate(a)
+	}
 	encoded, err := members.AppendTo(nil)
 	must(c.t, err)
 	conf, err := proto.Marshal(members.ConfState())
@@ -190,7 +202,7 @@ func (c *Cluster) checkpoint() *checkpoint.Checkpoint {
 		Sections: []checkpoint.Section{
 			{Name: state.SectionLeases, Data: c.leases.AppendTo(nil)},
 			{Name: state.SectionMembers, Data: encoded},
-			{Name: state.SectionAlarms, Data: alarm.NewStore().AppendTo(nil)},
+			{Name: state.SectionAlarms, Data: alarms.AppendTo(nil)},
 		},
 	}
 }
