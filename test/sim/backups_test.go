@@ -1,12 +1,14 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -31,6 +33,7 @@ type bucket struct {
 	disk     *memfs.Mem
 	mu       sync.Mutex
 	away     bool
+	delay    time.Duration // how long each request takes
 	rng      *rand.Rand    // if not nil, makes one request in five fail
 	puts     int           // number of Put calls so far
 	stopAt   int           // which Put call hangs, counted from 1; 0 means none
@@ -46,6 +49,23 @@ func (b *bucket) set(away bool) {
 	b.away = away
 }
 
+func (b *bucket) slow(delay time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.delay = delay
+}
+
+// begin delays a request, and returns its injected error.
+func (b *bucket) begin(ctx context.Context) error {
+	b.mu.Lock()
+	delay := b.delay
+	b.mu.Unlock()
+	if delay > 0 {
+		passTime(ctx, delay)
+	}
+	return cmp.Or(ctx.Err(), b.err())
+}
+
 func (b *bucket) err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -56,7 +76,7 @@ func (b *bucket) err() error {
 }
 
 func (b *bucket) Put(ctx context.Context, name string, r io.Reader) (n int64, err error) {
-	if err := b.err(); err != nil {
+	if err := b.begin(ctx); err != nil {
 		return 0, err
 	}
 	b.mu.Lock()
@@ -74,8 +94,18 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader) (n int64, er
 	return n, err
 }
 
+func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	b.mu.Lock()
+	delay := b.delay
+	b.mu.Unlock()
+	if delay > 0 {
+		passTime(ctx, delay)
+	}
+	return b.Store.Get(ctx, name)
+}
+
 func (b *bucket) List(ctx context.Context, prefix string) ([]backup.Object, error) {
-	if err := b.err(); err != nil {
+	if err := b.begin(ctx); err != nil {
 		return nil, err
 	}
 	return b.Store.List(ctx, prefix)
@@ -83,6 +113,7 @@ func (b *bucket) List(ctx context.Context, prefix string) ([]backup.Object, erro
 
 func newBucket(t *testing.T) *bucket {
 	disk := memfs.NewMem()
+	must(t, disk.MkdirAll("/backups"))
 	store, err := backup.OpenStore("file:///backups", backup.Outside{FS: disk, Clock: clock.Real{}})
 	must(t, err)
 	return &bucket{Store: store, disk: disk, reached: make(chan struct{})}
@@ -100,19 +131,35 @@ func newBackedUp(t *testing.T, members int) (*scenario, *bucket) {
 	return s, b
 }
 
+// catalog reads the bucket, bypassing its faults.
+func (b *bucket) catalog() (*backup.Catalog, error) {
+	return backup.NewRepository(b.Store, nil).Catalog(context.Background())
+}
+
+// restore restores the point that a selector stands for. The caller closes the result.
+func (b *bucket) restore(selector backup.Selector) (*backup.State, error) {
+	ctx, r := context.Background(), backup.NewRepository(b.Store, nil)
+	c, err := r.Catalog(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found, err := r.Resolve(ctx, c, selector, time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC))
+	if err != nil {
+		return nil, err
+	}
+	return r.Open(ctx, found.Point, memfs.NewMem(), "restored")
+}
+
 // canRestore restores a revision and checks that it contains every write that was acknowledged up to that
-// revision. All of the writes use the same key.
+// revision and was not compacted by then.
 func (s *scenario) canRestore(b *bucket, revision int64, acked []int64) {
 	s.t.Helper()
-	r, err := backup.NewReader(context.Background(), b.Store, nil)
+	state, err := b.restore(backup.Selector{Revision: revision})
 	must(s.t, err)
-	m, err := r.AtRevision(context.Background(), revision)
-	must(s.t, err)
-	state, err := r.Open(context.Background(), m, memfs.NewMem(), "restored")
-	must(s.t, err)
+	first := max(state.Base.Position.Revision, state.Content.CompactRev, state.Content.ScheduledRev)
 	has, last := map[int64]bool{}, int64(0)
 	must(s.t, state.Content.Records(func(rev base.Revision, _ bool, _ []byte) bool {
-		if rev.Main != last+1 && last > r.Bases[0].Revision {
+		if rev.Main != last+1 && last > first {
 			s.t.Errorf("restoring revision %d: record %d follows %d, want consecutive revisions",
 				revision, rev.Main, last)
 		}
@@ -121,7 +168,7 @@ func (s *scenario) canRestore(b *bucket, revision int64, acked []int64) {
 	}))
 	must(s.t, state.Close())
 	for _, rev := range acked {
-		if rev > r.Bases[0].Revision && rev <= revision && !has[rev] {
+		if rev > first && rev <= revision && !has[rev] {
 			s.t.Errorf("the restore of revision %d lacks the acknowledged revision %d", revision, rev)
 		}
 	}
@@ -142,20 +189,25 @@ func (s *scenario) compact(revision int64) {
 	})
 }
 
-// saved waits until the given revision can be restored from the bucket.
-func (s *scenario) saved(b *bucket, revision int64) *backup.Catalog {
+// saved waits until the given revision of the leader's generation can be restored, and returns that generation.
+func (s *scenario) saved(b *bucket, revision int64) *backup.Generation {
 	s.t.Helper()
-	var c *backup.Catalog
+	var g *backup.Generation
 	if !s.c.must("the backup of all revisions", func() bool {
+		passTime(context.Background(), 10*glance) // Reading the catalog costs much more than other checks.
+		l := s.c.leader()
+		if l == nil {
+			return false
+		}
 		var err error
-		c, err = backup.ReadCatalog(context.Background(), b.Store)
+		g, err = backup.NewRepository(b.Store, nil).Generation(context.Background(), l.Server.Generation().ID)
 		must(s.t, err)
-		has, _, ok := c.Newest()
-		return ok && has >= revision
+		last, ok := g.LastChain()
+		return ok && last.End.Revision >= revision
 	}) {
 		s.t.FailNow()
 	}
-	return c
+	return g
 }
 
 func (s *scenario) backupStatus() *keelsonv1.BackupStatusResponse {
@@ -214,7 +266,7 @@ func TestBackupsGoOn(t *testing.T) {
 			t.Error("the status does not say that the bucket is away")
 		}
 		b.set(false)
-		passTime(context.Background(), 7*time.Minute) // the longest backoff after an error
+		passTime(context.Background(), time.Minute) // the longest backoff after an error
 		if c := s.saved(b, revision); len(c.Gaps) > 0 || len(c.Bases) != 1 {
 			t.Errorf("backup has gaps %v and bases %v, want no gaps and one base", c.Gaps, c.Bases)
 		}
@@ -236,7 +288,7 @@ func TestBackupsGoOn(t *testing.T) {
 // turn. The next leader must continue without a gap.
 func TestPowerCutsDuringBackups(t *testing.T) {
 	skipIfShort(t)
-	for step := 1; step <= 8; step++ {
+	for step := 1; step <= 14; step++ {
 		synctest.Test(t, func(t *testing.T) {
 			store, finished := 1+(step-1)/2, step%2 == 0
 			s, b := newBackedUp(t, 3)
@@ -289,7 +341,7 @@ func TestBackupGap(t *testing.T) {
 			t.Errorf("PinnedBytes = %d, want at most 30000", pinned)
 		}
 		b.set(false)
-		passTime(context.Background(), 7*time.Minute)
+		passTime(context.Background(), time.Minute)
 		if c := s.saved(b, revision); len(c.Gaps) != 1 || len(c.Bases) != 2 {
 			t.Errorf("backup has gaps %v and bases %v, want one gap and two bases", c.Gaps, c.Bases)
 		}
@@ -326,18 +378,25 @@ func TestOtherDisk(t *testing.T) {
 		defer s.end()
 		s.saved(b, s.put("k"))
 		s.saved(b, s.put("k")) // this revision goes into a log backup
-		for _, mount := range [][2]string{{"/backups", "/away"}, {"/away", "/backups"}} {
-			must(t, b.disk.RemoveAll(mount[1]))
-			must(t, b.disk.Rename(mount[0], mount[1]))
-			if c := s.saved(b, s.put("k")); len(c.Gaps) > 0 {
-				t.Errorf("backup has gaps %v, want none", c.Gaps)
-			}
+		must(t, b.disk.Rename("/backups", "/away"))
+		s.put("k")
+		s.c.must("the missing directory in the status", func() bool {
+			return strings.Contains(s.backupStatus().Error, "does not exist")
+		})
+		must(t, b.disk.MkdirAll("/backups"))
+		s.saved(b, s.put("k"))
+		must(t, b.disk.RemoveAll("/backups"))
+		must(t, b.disk.Rename("/away", "/backups"))
+		if c := s.saved(b, s.put("k")); len(c.Gaps) > 0 {
+			t.Errorf("backup has gaps %v, want none", c.Gaps)
 		}
 		revision := s.put("k")
 		for _, l := range s.saved(b, revision).Logs {
 			must(t, b.Delete(context.Background(), l.Name))
 		}
-		passTime(context.Background(), 61*time.Minute) // the member checks for missing files once an hour
+		if st := s.backupStatus(); len(st.Problems) == 0 {
+			t.Errorf("status after deleting the log files = %v, want a problem", st)
+		}
 		s.saved(b, revision)
 	})
 }
@@ -388,31 +447,32 @@ func (b *bucket) compare(c *cluster, rec *consistency.Record) {
 	if b == nil {
 		return
 	}
-	ctx := context.Background()
-	var r *backup.Reader
+	var g *backup.Generation
 	b.mu.Lock()
 	b.rng = nil // stop injecting failures
 	b.mu.Unlock()
 	// The timeout exceeds the longest backoff after an error.
 	if !c.until(10*time.Minute, func() bool {
-		var err error
-		r, err = backup.NewReader(ctx, b.Store, nil)
-		return err == nil && r.Latest().Revision == rec.FinalRev
+		c, err := b.catalog()
+		if err != nil || len(c.Generations) != 1 {
+			return false
+		}
+		g = c.Generations[0]
+		last, _ := g.LastChain()
+		return last.End.Revision == rec.FinalRev
 	}) {
-		c.problem("revision %d is not backed up", rec.FinalRev)
+		c.problem("revision %d is not backed up in a single generation", rec.FinalRev)
 		return
 	}
 	for i := range int64(40) {
 		// Sample evenly from the final revision back to the first base backup.
-		revision := rec.FinalRev - i*(rec.FinalRev-r.Bases[0].Revision)/39
-		m, err := r.AtRevision(ctx, revision)
-		if err != nil && len(r.Bases) > 1 {
-			continue // the revision is in a gap between two base backups
+		revision := rec.FinalRev - i*(rec.FinalRev-g.Bases[0].Position.Revision)/39
+		if slices.ContainsFunc(g.Gaps, func(gap backup.Gap) bool {
+			return gap.After.Revision < revision && revision < gap.Before.Revision
+		}) {
+			continue
 		}
-		var state *backup.State
-		if err == nil {
-			state, err = r.Open(ctx, m, memfs.NewMem(), "restored")
-		}
+		state, err := b.restore(backup.Selector{Revision: revision})
 		if err != nil {
 			c.problem("revision %d: %v", revision, err)
 			return
