@@ -103,7 +103,7 @@ func (rc *recoverer) backupWaitReason(err error) string {
 	if err != nil {
 		found = fmt.Sprintf("%s may hold backups and cannot be read (%v)", rc.backups, err)
 	}
-	command := fmt.Sprintf("etcdutl backup restore latest --url %s --name %s --data-dir %s",
+	command := fmt.Sprintf("etcdutl backup restore %s latest --name %s --data-dir %s",
 		rc.backups, rc.cfg.Name, rc.cfg.DataDir)
 	if rc.cfg.Backup.Key != "" {
 		command += " --identity RESTORE-KEY"

@@ -19,9 +19,16 @@ groups:
         annotations:
           summary: no base backup has succeeded in the last two days
           action: "Run `etcdctl backup status` to find the cause. If it reports nothing, check that the members run with --backup-url."
+      - alert: EtcdBackupDamaged
+        expr: max by (job) (keelson_backup_damaged_files{job="etcd"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: backup files are missing, damaged or foreign
+          action: "Run `etcdctl backup check` to see which files are affected."
       - alert: EtcdBackupGap
         expr: max by (job) (delta(keelson_backup_gaps{job="etcd"}[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: some changes were compacted before they could be backed up
+          summary: some changes are missing from the backups
           action: "Run `etcdctl backup status` to see which time ranges cannot be restored."

@@ -23,7 +23,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: etcd}
             exp_annotations:
-              summary: some changes were compacted before they could be backed up
+              summary: some changes are missing from the backups
               action: "Run `etcdctl backup status` to see which time ranges cannot be restored."
       - {eval_time: 48h, alertname: EtcdBaseBackupMissing}
       - eval_time: 49h
@@ -33,6 +33,19 @@ tests:
             exp_annotations:
               summary: no base backup has succeeded in the last two days
               action: "Run `etcdctl backup status` to find the cause. If it reports nothing, check that the members run with --backup-url."
+  - name: a file is damaged after two minutes
+    interval: 1m
+    input_series:
+      - {series: 'keelson_backup_damaged_files{job="etcd", instance="m1"}', values: '0 0 1x10'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: EtcdBackupDamaged}
+      - eval_time: 7m
+        alertname: EtcdBackupDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd}
+            exp_annotations:
+              summary: backup files are missing, damaged or foreign
+              action: "Run `etcdctl backup check` to see which files are affected."
   - name: no member makes backups
     interval: 1m
     input_series:

@@ -27,9 +27,10 @@ func TestKubernetes(t *testing.T) {
 		plan{
 			kubernetes: true,
 			settings: settings{
-				"backup-url":     "file://" + filepath.ToSlash(dir) + "/backups",
-				"encryption-key": "file:" + key,
-				"limits-file":    limits,
+				"backup-url":       "file://" + filepath.ToSlash(t.TempDir()),
+				"backup-plaintext": "true",
+				"encryption-key":   "file:" + key,
+				"limits-file":      limits,
 			},
 		},
 	)[0]
@@ -87,7 +88,7 @@ func TestKubernetes(t *testing.T) {
 		"space":   {"configmaps 5,447", "Load by client and key", "console"},
 		"limits":  {"batch-jobs", "500 requests/s"},
 		"leases":  {"locks/scheduler"},
-		"backups": {"You can restore", "etcdutl backup restore file://"},
+		"backups": {"You can restore", "Generation", "etcdutl backup restore file://"},
 		"disks":   {"No unrepaired damage has been found", "Data key age"},
 		"users":   {"Authentication is off"},
 	} {

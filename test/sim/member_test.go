@@ -150,6 +150,10 @@ func (b *node) start(ctx context.Context) error {
 	b.c.mu.Unlock()
 	b.c.journal.note("%s starts", b.name)
 	sizes := smallSizes
+	if b.c.backups != nil {
+		// After a compaction, a takeover needs the raft entry at which the backups end.
+		sizes.WALSegmentBytes = 256 << 10
+	}
 	if b.c.crowded {
 		sizes.WindowWrites, cfg.Admission.MaxQueueTime = 1, time.Millisecond
 	}

@@ -1112,7 +1112,7 @@ type BackupStatusResponse struct {
 	OnDuty bool `protobuf:"varint,2,opt,name=on_duty,json=onDuty,proto3" json:"on_duty,omitempty"`
 	// url is the address of the repository, without secrets.
 	Url string `protobuf:"bytes,3,opt,name=url,proto3" json:"url,omitempty"`
-	// recipients is the number of public keys that backups are encrypted for, or 0 if they are plaintext.
+	// recipients is 1 if the backups are encrypted and signed, or 0 if they are plaintext.
 	Recipients int32 `protobuf:"varint,4,opt,name=recipients,proto3" json:"recipients,omitempty"`
 	// These fields describe the newest full backup. They are all 0 if there is none.
 	BaseRevision int64 `protobuf:"varint,5,opt,name=base_revision,json=baseRevision,proto3" json:"base_revision,omitempty"`
@@ -1132,7 +1132,7 @@ type BackupStatusResponse struct {
 	OldestUnixMs   int64        `protobuf:"varint,13,opt,name=oldest_unix_ms,json=oldestUnixMs,proto3" json:"oldest_unix_ms,omitempty"`
 	Gaps           []*BackupGap `protobuf:"bytes,14,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	NextBaseUnixMs int64        `protobuf:"varint,15,opt,name=next_base_unix_ms,json=nextBaseUnixMs,proto3" json:"next_base_unix_ms,omitempty"`
-	// next_removal_unix_ms is when --backup-retention next removes a backup, or 0 if no removal is due.
+	// next_removal_unix_ms is always 0, because retention counts bases instead of reading a clock.
 	NextRemovalUnixMs int64 `protobuf:"varint,16,opt,name=next_removal_unix_ms,json=nextRemovalUnixMs,proto3" json:"next_removal_unix_ms,omitempty"`
 	// error and removal_error explain why the last write to the repository and the last removal failed.
 	// They are empty after a success.

@@ -17,7 +17,7 @@ func (*fakeOperations) BackupStatus(
 		MemberId:     fakeMember,
 		OnDuty:       true,
 		Url:          "s3://backups/prod-etcd",
-		Recipients:   2,
+		Recipients:   1,
 		BaseRevision: 31662,
 		BaseUnixMs:   at(-time.Hour),
 		BaseBytes:    4_100_000,
@@ -30,10 +30,13 @@ func (*fakeOperations) BackupStatus(
 		Gaps: []*keelsonv1.BackupGap{
 			{FromUnixMs: at(-50 * time.Hour), ToUnixMs: at(-49 * time.Hour)},
 		},
-		NextBaseUnixMs:    at(23 * time.Hour),
-		NextRemovalUnixMs: at(24 * time.Hour),
-		Error:             "the bucket is not reachable",
-		PinnedBytes:       5_000_000,
+		NextBaseUnixMs: at(23 * time.Hour),
+		Generation:     "5f3a9c1e7b2d4086",
+		Latest:         "5f3a9c1e7b2d4086:48120@51007",
+		Problems:       []string{"the last backup failed: the bucket is not reachable"},
+		Notes:          []string{"the latest state can still be restored"},
+		Error:          "the bucket is not reachable",
+		PinnedBytes:    5_000_000,
 	}, nil
 }
 
@@ -51,5 +54,6 @@ func (*fakeOperations) BackupCheck(
 	context.Context,
 	*keelsonv1.BackupCheckRequest,
 ) (*keelsonv1.BackupCheckResponse, error) {
-	return &keelsonv1.BackupCheckResponse{MemberId: fakeMember, Url: "s3://backups/prod-etcd"}, nil
+	status := &keelsonv1.BackupStatusResponse{Generation: "5f3a9c1e7b2d4086", Latest: "5f3a9c1e7b2d4086:48120@51007"}
+	return &keelsonv1.BackupCheckResponse{MemberId: fakeMember, Url: "s3://backups/prod-etcd", Status: status}, nil
 }

@@ -115,6 +115,8 @@ func (a *checksResponse) backups(b *keelsonv1.BackupStatusResponse) {
 	switch {
 	case b.Error != "":
 		a.warn("Backups failing", "Backups cannot be written.", why, next)
+	case len(b.Problems) > 0:
+		a.warn("Backups incomplete", "A restore may fail or be incomplete.", b.Problems[0], next)
 	case why != "":
 		a.warn("Backups piling up", "Old backups cannot be removed.", why, next)
 	case b.BaseUnixMs > 0:

@@ -85,10 +85,12 @@ func TestChecks(t *testing.T) {
 		},
 	)
 	a.backups(&keelsonv1.BackupStatusResponse{BaseUnixMs: 1, Error: "denied"})
+	a.backups(&keelsonv1.BackupStatusResponse{BaseUnixMs: 1, Problems: []string{"a file is missing"}})
 	want := []string{
 		"Damaged files were found on m2.",
 		"m1 cannot get its encryption key and would fail to restart.",
 		"Backups cannot be written.",
+		"A restore may fail or be incomplete.",
 	}
 	if len(a.Passed) > 0 ||
 		!slices.EqualFunc(a.Problems, want, func(p problem, sentence string) bool { return p.Sentence == sentence }) {

@@ -10,18 +10,21 @@ function View() {
   if (error?.kind === 'off') return html`<${Header} name="Backups" sentence="No automatic backups.">Snapshots that you save manually are not listed here.<//>
     <${Notice} title="Automatic backups can restore any point in the last 7 days." command="--backup-url=file:///backup/etcd">To enable them, start all members with this flag. It also accepts s3://BUCKET/PATH.<//>`
   if (!b) return html`<${Header} name="Backups" sentence=${error && 'The backup status is unavailable.'} /><${Failure} error=${error} lacks="make automatic backups" />`
-  const gaps = b.gaps ?? [], failure = b.error ?? b.removal_error, restorable = b.oldest_unix_ms > 0 && b.log_unix_ms > 0
+  const gaps = b.gaps ?? [], problems = b.problems ?? [], restorable = b.oldest_unix_ms > 0 && b.log_unix_ms > 0
   return html`
-    <${Header} name="Backups" level=${failure || !restorable ? 'warn' : 'ok'} tools=${html`<${CopyCommand} text="etcdctl backup status" />`}
-      sentence=${b.error ? 'Backups cannot be written.' : !restorable ? 'The first backup is not complete yet.'
+    <${Header} name="Backups" level=${problems.length || b.removal_error || !restorable ? 'warn' : 'ok'} tools=${html`<${CopyCommand} text="etcdctl backup status" />`}
+      sentence=${b.error ? 'Backups cannot be written.' : !restorable ? 'Nothing can be restored yet.' : problems.length > gaps.length ? 'A restore may fail or be incomplete.'
         : `You can restore to any point since ${moment(b.oldest_unix_ms)}${gaps.length ? ', except for ' + plural(gaps.length, 'gap') : ''}.`}>
-      Stored in <code>${b.url}</code>, ${b.recipients ? 'encrypted for ' + plural(b.recipients, 'key') : 'not encrypted'}.<//>
+      Stored in <code>${b.url}</code>, ${b.recipients ? 'encrypted and signed' : 'not encrypted'}.<//>
     <${Failure} error=${error} />
-    ${failure && html`<${Notice} title=${b.error ? 'The last attempt failed.' : 'Old backups cannot be removed.'} command="etcdctl backup check">${failure}<//>`}
+    ${problems.length > 0 && html`<${Notice} level="warn" title="The backups have ${plural(problems.length, 'problem')}." command="etcdctl backup check">${problems.join('; ')}<//>`}
+    ${b.removal_error && html`<${Notice} title="Old backups cannot be removed." command="etcdctl backup check">${b.removal_error}<//>`}
+    ${b.notes && html`<${Notice} title="Before you restore">${b.notes.join('; ')}<//>`}
     ${restorable && html`<section><${Facts} of=${[
+      ['Generation', html`<code>${b.generation}</code>`], ['Latest restore point', html`<code>${b.latest}</code>`],
       ['Changes saved through', html`<${Time} at=${b.log_unix_ms} />, revision ${number(b.log_revision)}`],
       ['Last full backup', html`<${Time} at=${b.base_unix_ms} />, ${bytes(b.base_bytes)}`], ['Verified', orNone(b.verified, v => v.join(', '))],
-      ['Next full backup', html`<${Time} at=${b.next_base_unix_ms} />`], ['Next cleanup', html`<${Time} at=${b.next_removal_unix_ms} />`]]} /></section>
+      ['Next full backup', html`<${Time} at=${b.next_base_unix_ms} />`]]} /></section>
       <${Timeline} b=${b} gaps=${gaps} />`}`
 }
 
@@ -29,7 +32,7 @@ function Timeline({ b, gaps }) {
   const from = Math.ceil(b.oldest_unix_ms / 1000) * 1000, to = Math.max(from, Math.floor(b.log_unix_ms / 1000) * 1000)
   const [chosen, choose] = useState(Infinity), at = Math.max(from, Math.min(chosen, to)), share = ms => 100 * ms / (to - from || 1) + '%'
   const gap = gaps.find(g => g.from_unix_ms < at && at < g.to_unix_ms)
-  const flags = revision => `${at === to ? `${revision} ${b.log_revision}` : '--at ' + utc(at)}${b.recipients ? ' --identity KEY-FILE' : ''}`
+  const identity = b.recipients ? ' --identity RESTORE-KEY' : '', time = '--at ' + utc(at)
   return html`<${Section} title="Choose a point in time" note=${gaps.length > 0 && 'hatched periods cannot be restored'}>
       <div class="timeline">${gaps.map(g => html`<i style=${{ left: share(g.from_unix_ms - from), width: share(g.to_unix_ms - g.from_unix_ms) }} />`)}
         <input type="range" aria-label="Point in time" aria-valuetext=${moment(at)} min=${from} max=${to} step="1000" value=${at} onInput=${e => choose(Number(e.target.value))} /></div>
@@ -39,5 +42,5 @@ function Timeline({ b, gaps }) {
       <li><p><b>Restore some keys into the running cluster.</b> <span class="t2">Replace PREFIX with their prefix.</span></p>
         <${Command} text=${etcdctl('undo', [], flags('--rev') + ' --prefix PREFIX')} /></li>
       <li><p><b>Restore everything as a new cluster.</b> <span class="t2">After the preview, run the command on each machine with that member's flags in place of <span class="flag">--dry-run</span>.</span></p>
-        <${Command} text=${etcdctl('backup restore', [b.url], flags('--revision') + ' --dry-run').replace('etcdctl', 'etcdutl')} /></li></ul><//>`}`
+        <${Command} text=${etcdctl('backup restore', [b.url], (at === to ? b.latest : `${b.generation} ${time}`) + identity + ' --dry-run').replace('etcdctl', 'etcdutl')} /></li></ul><//>`}`
 }
