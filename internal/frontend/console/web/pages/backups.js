@@ -40,7 +40,7 @@ function Timeline({ b, gaps }) {
     ${gap ? html`<${Notice} level="warn" title="This time falls in a gap in the backups.">Choose a time before ${moment(gap.from_unix_ms)} or after ${moment(gap.to_unix_ms)}.<//>`
     : html`<${Section} title="Restore to ${moment(at)}" note="both commands show a preview first"><ul class="steps">
       <li><p><b>Restore some keys into the running cluster.</b> <span class="t2">Replace PREFIX with their prefix.</span></p>
-        <${Command} text=${etcdctl('undo', [], flags('--rev') + ' --prefix PREFIX')} /></li>
+        <${Command} text=${etcdctl('undo', [], (at === to ? '--from ' + b.latest : time) + identity + ' --prefix PREFIX')} /></li>
       <li><p><b>Restore everything as a new cluster.</b> <span class="t2">After the preview, run the command on each machine with that member's flags in place of <span class="flag">--dry-run</span>.</span></p>
         <${Command} text=${etcdctl('backup restore', [b.url], (at === to ? b.latest : `${b.generation} ${time}`) + identity + ' --dry-run').replace('etcdctl', 'etcdutl')} /></li></ul><//>`}`
 }
