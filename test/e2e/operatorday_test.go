@@ -1,11 +1,7 @@
 package e2e
 
 import (
-	"os"
-	"path/filepath"
 	"testing"
-
-	"filippo.io/age"
 
 	// This import defeats the test cache for the third binary, as in main_test.go.
 	_ "keelson/internal/cli/etcdutl"
@@ -30,27 +26,12 @@ func TestDisasterDay(t *testing.T) {
 	buildTools(t)
 	ca := newAuthority(t, "disaster")
 	certs := ca.issue("all")
-	dir := t.TempDir()
-	file := func(name, text string) string {
-		name = filepath.Join(dir, name)
-		if err := os.WriteFile(name, []byte(text+"\n"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return name
-	}
-	own, other := must(age.GenerateX25519Identity())(t), must(age.GenerateX25519Identity())(t)
 	playScript(
 		t,
 		"disaster-day.txt",
 		"ETCDCTL_CACERT="+ca.caFile,
 		"ETCDCTL_CERT="+certs.certFile,
 		"ETCDCTL_KEY="+certs.keyFile,
-		"RECIPIENTS="+file(
-			"recipients",
-			own.Recipient().String(),
-		),
-		"IDENTITY="+file("identity", own.String()),
-		"OTHER="+file("other", other.String()),
 	)
 }
 
