@@ -52,16 +52,10 @@ func (b encryptedBackups) put(m *harness.Member, key, value string) (point strin
 	return listing.Latest, revision
 }
 
-// restore replaces the members' data. It restores the first member, and then runs the commands that this prints.
+// restore restores the first member, and then runs the commands that this prints for the others.
 func (b encryptedBackups) restore(members []*harness.Member, point string) {
 	t := b.t
 	t.Helper()
-	for _, m := range members {
-		m.Kill()
-		if err := os.RemoveAll(m.Dir); err != nil {
-			t.Fatal(err)
-		}
-	}
 	out := harness.Run(t, "etcdutl", b.args("restore", point, "--name", members[0].Name, "--data-dir", members[0].Dir)...)
 	for _, m := range members[1:] {
 		_, rest, found := strings.Cut(out, "# on "+m.Name+"\n")
@@ -83,25 +77,42 @@ func TestBackupRestoreCluster(t *testing.T) {
 	t.Parallel()
 	backups := newEncryptedBackups(t)
 	members := harness.NewCluster(t, 3, backups.flags...)
-	start := func(members ...*harness.Member) {
-		t.Helper()
+	launch := func() {
 		for _, m := range members {
 			m.Launch()
 		}
+	}
+	awaitReady := func() {
+		t.Helper()
 		for _, m := range members {
 			if !m.AwaitReady() {
 				t.Fatalf("%s exited", m.Name)
 			}
 		}
 	}
-	start(members...)
+	launch()
+	awaitReady()
 	parent := awaitGeneration(t, members[0]).ID
 	good, branch := backups.put(members[0], "color", "blue")
 	_, highest := backups.put(members[0], "color", "wrong")
 
-	for range 2 {
+	// The second time, the members are restarted on their empty disks before the operator arrives.
+	for _, waiting := range []bool{false, true} {
+		for _, m := range members {
+			m.Kill()
+			if err := os.RemoveAll(m.Dir); err != nil {
+				t.Fatal(err)
+			}
+			if waiting {
+				m.Launch()
+				m.Log.Await(t, "not bootstrapping an empty cluster")
+			}
+		}
 		backups.restore(members, good)
-		start(members...)
+		if !waiting {
+			launch()
+		}
+		awaitReady()
 		for _, m := range members {
 			got := harness.Run(t, "etcdctl", "--endpoints", m.ClientURL(), "get", "", "--prefix")
 			if got != "color\nblue\n" {

@@ -186,7 +186,8 @@ func (g generation) write(b *strings.Builder) {
 	}
 	field("log files", "%d, %s", g.LogFiles, humanize.Bytes(uint64(g.LogBytes)))
 	for _, p := range g.Restorable {
-		field("restorable", "%s to %s, revisions %d to %d", p.Since, p.Until, p.FromRevision, p.ToRevision)
+		field("restorable", "%s to %s", p.Since, p.Until)
+		field("", "revisions %d to %d", p.FromRevision, p.ToRevision)
 	}
 	if g.Latest == "" {
 		field("restorable", "nothing, because there is no usable base")
@@ -194,7 +195,8 @@ func (g generation) write(b *strings.Builder) {
 		field("last point", "%s", g.Latest)
 	}
 	for _, p := range g.Gaps {
-		field("GAP", "%s to %s, between revisions %d and %d", p.Since, p.Until, p.FromRevision, p.ToRevision)
+		field("GAP", "%s to %s", p.Since, p.Until)
+		field("", "between revisions %d and %d", p.FromRevision, p.ToRevision)
 	}
 	for _, problem := range g.Problems[:min(len(g.Problems), maxProblems)] {
 		field("PROBLEM", "%s", problem)

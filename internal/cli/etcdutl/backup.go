@@ -277,11 +277,11 @@ func describePoint(found backup.Resolution) string {
 	later := fmt.Sprintf("%d later revisions are left out", found.Newer)
 	switch found.Newer {
 	case 0:
-		later = "its generation has no later revisions in the backups"
+		later = "no later revisions are known"
 	case 1:
 		later = "1 later revision is left out"
 	}
-	return fmt.Sprintf("This is the state of %s; %s.", found.Time, later)
+	return fmt.Sprintf("The cluster had reached this state by %s; %s.", found.Time, later)
 }
 
 // writeSnapshot writes s to a file in the format of `etcdctl snapshot save`.

@@ -196,7 +196,8 @@ func TestBackupKeygen(t *testing.T) {
 func TestBackupList(t *testing.T) {
 	f := newBackups(t)
 	latest := f.cluster.Point().String()
-	f.run(0, "2026-12-01T02:00:20.000Z to 2026-12-01T02:00:50.000Z, revisions 21 to 51", "list")
+	f.run(0, "2026-12-01T02:00:20.000Z to 2026-12-01T02:00:50.000Z", "list")
+	f.run(0, "revisions 21 to 51", "list")
 	f.run(0, `"latest":"`+latest+`"}`, "list", "-w", "json")
 	f.expect(0, "signatures not checked", "list", f.url)
 	f.expect(1, "has no backups", "list", "file://"+f.dir+"/tmp")
@@ -319,7 +320,7 @@ func TestBackupRestoreRejects(t *testing.T) {
 	}
 }
 
-// TestBackupRestoreTarget checks that a restore replaces the files of a waiting member, but never data.
+// TestBackupRestoreTarget checks that a restore replaces the files of a member that never started, but never data.
 func TestBackupRestoreTarget(t *testing.T) {
 	f := newBackups(t)
 	dir := f.dir + "/d"

@@ -365,7 +365,7 @@ func (r restoreResult) text(found backup.Resolution) string {
 	fmt.Fprintf(&b, "The new cluster %s starts at revision %d, and older revisions count as compacted.\nMembers: %s\n\n",
 		r.Cluster, r.StartRevision, r.Members)
 	if !r.first || len(r.Others) == 0 {
-		fmt.Fprintf(&b, "Start %s with its usual flags, including the same --backup-url.\n", r.Name)
+		fmt.Fprintf(&b, "Start %s with its usual flags, including the same --backup-url.\n%s", r.Name, startsItself)
 		return b.String()
 	}
 	b.WriteString("Restore the other members with these commands. Change only the paths, if they differ there;\n" +
@@ -373,9 +373,11 @@ func (r restoreResult) text(found backup.Resolution) string {
 	for _, other := range r.Others {
 		fmt.Fprintf(&b, "  # on %s\n  %s\n", other.Name, shellLine(other.Command))
 	}
-	b.WriteString("Then start all members with their usual flags, including the same --backup-url.\n")
+	b.WriteString("Then start all members with their usual flags, including the same --backup-url.\n" + startsItself)
 	return b.String()
 }
+
+const startsItself = "A member that is already waiting for the restore continues by itself.\n"
 
 var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 

@@ -14,7 +14,7 @@ import (
 )
 
 // checkTarget checks that `backup restore` may use the directories. Unlike `snapshot restore`, which follows etcd,
-// it accepts the root of a new file system, and the files of a member that was stopped while it waited for a restore.
+// it accepts the root of a new file system, and the files of a member that was stopped before it had any data.
 func (u *utl) checkTarget(p datadir.Dirs) error {
 	if err := u.checkNotRunning(p); err != nil {
 		return err
@@ -50,7 +50,7 @@ func (u *utl) checkNotRunning(p datadir.Dirs) error {
 	}
 	lock, err := u.FS.Lock(name)
 	if errors.Is(err, vfs.ErrLocked) {
-		return fmt.Errorf("a member is running in %s, or is waiting there for a restore; "+
+		return fmt.Errorf("a member is using %s; "+
 			"stop it, repeat this command, and then start it again", p.Data)
 	}
 	if err != nil {
@@ -59,7 +59,7 @@ func (u *utl) checkNotRunning(p datadir.Dirs) error {
 	return lock.Close()
 }
 
-// clearTarget removes the files of a waiting member and of a killed restore. It checks the directories again,
+// clearTarget removes the files of a member without data and of a killed restore. It checks the directories again,
 // because a member may have started while the repository was being read.
 func (u *utl) clearTarget(p datadir.Dirs) error {
 	if err := u.checkTarget(p); err != nil {
