@@ -92,6 +92,7 @@ func TestUndoNamespace(t *testing.T) {
 	undo := func(source string) {
 		t.Helper()
 		out := c.etcdctl("undo", "--namespace", "shop", "--rev", before, "--yes")
+		t.Log(out)
 		if !strings.Contains(out, source) {
 			t.Errorf("undo printed %q, want %q", out, source)
 		}

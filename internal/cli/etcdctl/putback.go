@@ -116,6 +116,11 @@ type comparison struct {
 	changes                   []change // in key order; includes newly created keys only with --delete-new
 	deleted, changed, created int
 	held                      memoryBudget
+
+	// For a namespace, intact holds the objects that still have their old values, because controllers may be
+	// about to delete them, and began is the revision before the comparison.
+	intact []change
+	began  int64
 }
 
 // progressInterval is the delay before the first progress message, and between subsequent ones.
@@ -142,6 +147,13 @@ func (p *putBack) progress(verb string, total int) func(done int) {
 // compare finds the changes. Both states are read page by page.
 func (p *putBack) compare(from past) error {
 	p.comparison = comparison{}
+	if p.selected.namespace != nil {
+		began, err := p.currentRevision()
+		if err != nil {
+			return err
+		}
+		p.began = began
+	}
 	then, now := from.keys(), p.pages(p.selected.keys, 0)
 	if p.flags.toPrefix != "" {
 		now = &keyPages{done: true} // the current keys do not matter
@@ -165,7 +177,7 @@ func (p *putBack) compare(from past) error {
 			p.created++
 		case old == nil:
 			suspects = append(suspects, current.Key)
-		case current == nil || !from.unchanged(old, current):
+		case current == nil || p.selected.namespace != nil || !from.unchanged(old, current):
 			suspects = append(suspects, old.Key)
 		}
 		if len(suspects) == pageValues {
@@ -219,9 +231,13 @@ func (p *putBack) compareValues(from past, keys [][]byte) error {
 	}
 	for i, key := range keys {
 		old, current := then[i], now[i]
+		list := &p.changes
 		switch {
 		case (old == nil) == (current == nil) && bytes.Equal(old.GetValue(), current.GetValue()):
-			continue
+			if old == nil || p.selected.namespace == nil {
+				continue
+			}
+			list = &p.intact
 		case old == nil:
 			p.created++
 		case current == nil:
@@ -236,7 +252,7 @@ func (p *putBack) compareValues(from past, keys [][]byte) error {
 		if err := p.held.take(&mvccpb.KeyValue{Key: key, Value: old.GetValue()}); err != nil {
 			return err
 		}
-		p.changes = append(p.changes, change{key, old, lease, current.GetModRevision()})
+		*list = append(*list, change{key, old, lease, current.GetModRevision()})
 	}
 	return nil
 }
@@ -385,7 +401,7 @@ func (p *putBack) apply() error {
 func (p *putBack) write(changes []change) error {
 	show := p.progress("wrote", len(p.changes))
 	for len(changes) > 0 {
-		show(p.written)
+		show(min(p.written, len(p.changes)))
 		n, size := 0, 0
 		for n < min(len(changes), putBackKeys) {
 			size += 2*len(changes[n].key) + len(changes[n].old.GetValue())

@@ -2,9 +2,7 @@ package etcdctl
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -130,6 +128,11 @@ const (
 	// which are cacheDelay apart. It fails after maxRepairs attempts to put back what they removed.
 	quietChecks = 5
 	maxRepairs  = 8
+	// closedChecks is like quietChecks, for the time before the Namespace object is written.
+	closedChecks = 2
+	// maxPurges is how often new objects are deleted although no restored object is lost. Objects that keep coming
+	// back are wanted, for example because a ReplicaSet was short of pods at the time.
+	maxPurges = 2
 )
 
 // applyNamespace restores a namespace while its controllers are running.
@@ -140,22 +143,21 @@ const (
 func (p *putBack) applyNamespace() error {
 	n := p.selected.namespace
 	n.sort(p.changes)
-	began, err := p.currentRevision()
-	if err != nil {
-		return err
-	}
 	closed, err := p.closeNamespace()
+	if err == nil && !closed {
+		err = p.write(p.changes)
+	}
 	if err != nil {
 		return err
 	}
-	for rest := p.changes; len(rest) > 0; {
+	all := slices.Concat(p.changes, p.intact)
+	n.sort(all)
+	for rest := all; closed && len(rest) > 0; {
 		stage := n.stage(rest[0].key)
 		end := slices.IndexFunc(rest, func(ch change) bool { return n.stage(ch.key) != stage })
-		if end < 0 || !closed {
+		if stage == stageNamespace {
 			end = len(rest)
-		}
-		if closed && stage == stageNamespace {
-			if err := p.settle(p.changes[:len(p.changes)-1], began, 2); err != nil {
+			if err := p.settle(all[:len(all)-end], closedChecks); err != nil {
 				return err
 			}
 		}
@@ -163,18 +165,10 @@ func (p *putBack) applyNamespace() error {
 			return err
 		}
 		rest = rest[end:]
-		if len(rest) > 0 {
-			p.c.sleep(cacheDelay)
-		}
+		p.c.sleep(cacheDelay)
 	}
 	fmt.Fprintln(p.c.Stderr, "checking that the controllers keep the restored objects")
-	if !closed {
-		p.c.sleep(cacheDelay)
-		if err := p.deleteReplacements(began); err != nil {
-			return err
-		}
-	}
-	return p.settle(p.changes, began, quietChecks)
+	return p.settle(all, quietChecks)
 }
 
 // closeNamespace reports whether the Namespace object is absent until undo restores it. It deletes an object that is
@@ -194,32 +188,46 @@ func (p *putBack) closeNamespace() (bool, error) {
 	return true, p.writeBatch([]change{{key: last.key}})
 }
 
-// settle puts back the restored objects that controllers remove, until nothing is lost for the given number of checks.
-func (p *putBack) settle(restored []change, began int64, checks int) error {
-	for quiet, repairs := 0, 0; quiet < checks; {
+// settle puts back the restored objects that controllers remove, and deletes their replacements, until there has been
+// nothing to do for the given number of checks.
+func (p *putBack) settle(restored []change, checks int) error {
+	for quiet, repairs, purges := 0, 0, 0; quiet < checks; {
 		p.c.sleep(cacheDelay)
 		lost, err := p.findLost(restored)
+		if err != nil {
+			return err
+		}
+		extra, err := p.findReplacements(restored)
 		switch {
 		case err != nil:
 			return err
-		case len(lost) == 0:
-			quiet++
-			continue
-		case repairs == maxRepairs:
+		case len(lost) > 0 && repairs == maxRepairs:
 			return fmt.Errorf("controllers keep deleting %s, such as %s", countKeys(len(lost)),
 				safetext.Key(restored[lost[0]].key))
+		case len(lost) > 0:
+			repairs++
+		case len(extra) > 0 && purges < maxPurges:
+			purges++
+		default:
+			quiet++
+			if quiet == checks && len(extra) > 0 {
+				fmt.Fprintf(p.c.Stderr, "keeping %s that the controllers created again, such as %s\n",
+					countKeys(len(extra)), safetext.Key(extra[0].key))
+			}
+			continue
 		}
 		quiet = 0
-		repairs++
-		again := make([]change, len(lost))
-		for i, at := range lost {
-			again[i] = restored[at]
+		fmt.Fprintf(p.c.Stderr, "the controllers removed %s and created %s; reverting that\n",
+			countKeys(len(lost)), countKeys(len(extra)))
+		fixes := extra
+		for _, at := range lost {
+			fixes = append(fixes, restored[at])
 		}
-		if err := errors.Join(p.deleteReplacements(began), p.write(again)); err != nil {
+		if err := p.write(fixes); err != nil {
 			return err
 		}
 		for i, at := range lost {
-			restored[at] = again[i]
+			restored[at] = fixes[len(extra)+i]
 		}
 	}
 	return nil
@@ -250,36 +258,33 @@ func (p *putBack) findLost(restored []change) (lost []int, err error) {
 	return lost, nil
 }
 
-// deleteReplacements deletes the pods and other owned objects that controllers have created since the given revision,
-// while they saw only a part of the restored objects.
-func (p *putBack) deleteReplacements(began int64) error {
+// findReplacements returns deletions for the pods and other owned objects that controllers have created since the
+// comparison, while they saw only some of the restored objects.
+func (p *putBack) findReplacements(restored []change) ([]change, error) {
 	if !p.flags.deleteNew {
-		return nil
+		return nil, nil
+	}
+	original := map[string]bool{}
+	for _, ch := range restored {
+		original[string(ch.key)] = ch.old != nil
 	}
 	n := p.selected.namespace
-	extra := map[string]change{}
+	var extra []change
 	for _, resource := range append(slices.Clone(ownedResources), "pods") {
 		keys := p.pages(prefixRange(n.root+resource+"/"+n.name+"/"), 0)
 		for {
 			kv, err := keys.first()
 			if err != nil {
-				return err
+				return nil, err
 			}
 			if kv == nil {
 				break
 			}
-			if kv.CreateRevision > began {
-				extra[string(kv.Key)] = change{key: kv.Key}
+			if kv.CreateRevision > p.began && !original[string(kv.Key)] {
+				extra = append(extra, change{key: kv.Key})
 			}
 			keys.next()
 		}
 	}
-	for _, ch := range p.changes {
-		if ch.old != nil {
-			delete(extra, string(ch.key))
-		}
-	}
-	changes := slices.Collect(maps.Values(extra))
-	n.sort(changes)
-	return p.write(changes)
+	return extra, nil
 }
