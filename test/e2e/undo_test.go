@@ -115,6 +115,15 @@ func TestUndoFromHistory(t *testing.T) {
 	u.has("svc/a", "")
 	u.ok("undo --prefix svc/ --dry-run --rev "+before, "loses its lease")
 
+	u.write("put /registry/pods/shop/a v")
+	pods := u.write("put /registry/pods/shop/b v")
+	u.write("del --prefix /registry/")
+	u.ok("undo --prefix /registry/ --yes --rev "+pods, "put back 2 keys")
+	const modRevision = `"mod_revision":(\d+)`
+	if u.ok("get -w json /registry/pods/shop/a", modRevision) == u.ok("get -w json /registry/pods/shop/b", modRevision) {
+		t.Error("two Kubernetes objects were restored with the same revision, want one revision each")
+	}
+
 	u.compact()
 	u.ok("history timed", "compacted before revision")
 	u.fails("undo --prefix svc/ --yes --rev "+before, "has been compacted")

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -398,8 +399,12 @@ func (p *putBack) apply() error {
 }
 
 // write applies changes in order, in as few transactions as the limits allow.
+//
+// Each Kubernetes object gets a revision of its own. A controller resumes an interrupted watch after the last
+// revision that it has seen, so it would never learn of the remaining objects with that revision.
 func (p *putBack) write(changes []change) error {
 	show := p.progress("wrote", len(p.changes))
+	kubernetes := kubernetesRoot(p.flags.etcdPrefix)
 	for len(changes) > 0 {
 		show(min(p.written, len(p.changes)))
 		n, size := 0, 0
@@ -409,6 +414,9 @@ func (p *putBack) write(changes []change) error {
 				break
 			}
 			n++
+			if strings.HasPrefix(p.destination(changes[n-1]), kubernetes) {
+				break
+			}
 		}
 		if err := p.writeBatch(changes[:n]); err != nil {
 			return err

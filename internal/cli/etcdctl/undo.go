@@ -44,9 +44,8 @@ the changes first and asks for confirmation.
 
 Choose a time before the mistake. If the keys changed so close to that time that
 the order is unknown, undo changes nothing and names the revisions to choose
-from. The restore is not atomic: it uses transactions of up to 100 keys. Keys
-that another client modifies in the meantime are skipped, and the exit code is
-then 1.`,
+from. The restore is not atomic. Keys that another client modifies in the
+meantime are skipped, and the exit code is then 1.`,
 		RunE: c.run(func(cmd *cobra.Command, args []string) error { return c.undo(cmd, &f, args) }),
 	}
 	fs := cmd.Flags()
@@ -234,7 +233,7 @@ func (a *undoResult) simple(w *simpleWriter) {
 	switch {
 	case a.selected.namespace != nil:
 		w.printf("Events and cluster-scoped objects, such as PersistentVolumes, are not restored.\n")
-	case strings.HasPrefix(string(a.selected.keys.Key), "/registry/"):
+	case strings.HasPrefix(string(a.selected.keys.Key), kubernetesRoot(a.flags.etcdPrefix)):
 		w.printf("These are Kubernetes objects. Restoring them bypasses admission control, their owners may no longer " +
 			"exist, and encrypted ones need the key that the API server used at the time.\n")
 	}

@@ -33,7 +33,12 @@ func newNamespace(etcdPrefix, name string) (namespace, error) {
 	if !namespaceName.MatchString(name) {
 		return namespace{}, badArguments("%q is not the name of a Kubernetes namespace", name)
 	}
-	return namespace{strings.TrimSuffix(path.Join("/", etcdPrefix), "/") + "/", name}, nil
+	return namespace{kubernetesRoot(etcdPrefix), name}, nil
+}
+
+// kubernetesRoot returns the prefix of the keys of an API server with the given --etcd-prefix.
+func kubernetesRoot(etcdPrefix string) string {
+	return strings.TrimSuffix(path.Join("/", etcdPrefix), "/") + "/"
 }
 
 // key returns the key of the Namespace object.
