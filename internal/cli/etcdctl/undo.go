@@ -233,6 +233,10 @@ func (a *undoResult) simple(w *simpleWriter) {
 	switch {
 	case a.selected.namespace != nil:
 		w.printf("Events and cluster-scoped objects, such as PersistentVolumes, are not restored.\n")
+		if a.removesNamespace() {
+			w.printf("To keep controllers from replacing the pods, the Namespace object would be removed for several " +
+				"seconds. Writes to the namespace fail meanwhile, and network plugins may interrupt its traffic.\n")
+		}
 	case strings.HasPrefix(string(a.selected.keys.Key), kubernetesRoot(a.flags.etcdPrefix)):
 		w.printf("These are Kubernetes objects. Restoring them bypasses admission control, their owners may no longer " +
 			"exist, and encrypted ones need the key that the API server used at the time.\n")

@@ -143,8 +143,7 @@ const (
 // applyNamespace restores a namespace while its controllers are running.
 //
 // The API server rejects creations and updates in a namespace that does not exist. The Namespace object is therefore
-// written last, when every controller has seen all of its objects and has no reason to create more. If the namespace
-// exists, there is no such protection, so everything is written at once and repaired afterward.
+// written last, when every controller has seen all of its objects and has no reason to create more.
 func (p *putBack) applyNamespace() error {
 	n := p.selected.namespace
 	n.sort(p.changes)
@@ -176,21 +175,41 @@ func (p *putBack) applyNamespace() error {
 	return p.settle(all, quietChecks)
 }
 
-// closeNamespace reports whether the Namespace object is absent until undo restores it. It deletes an object that is
-// terminating, because the namespace controller would otherwise keep deleting the restored objects.
+// recreatesPods reports whether the changes bring back pods or other objects that controllers create. Controllers
+// replace such objects faster than undo can write them, unless the namespace is closed.
+func (p *putBack) recreatesPods() bool {
+	return slices.ContainsFunc(p.changes, func(ch change) bool {
+		stage := p.selected.namespace.stage(ch.key)
+		return ch.word() == keyDeleted && (stage == stageOwned || stage == stagePods)
+	})
+}
+
+// removesNamespace reports whether undo will temporarily remove a Namespace object that existed at the comparison.
+func (p *putBack) removesNamespace() bool {
+	missing := slices.ContainsFunc(p.changes, func(ch change) bool {
+		return ch.word() == keyDeleted && string(ch.key) == p.selected.namespace.key()
+	})
+	return !missing && p.recreatesPods()
+}
+
+// closeNamespace deletes the Namespace object if that is necessary, and reports whether the object is absent. A
+// terminating object is always deleted, because the namespace controller would keep deleting the restored objects.
 func (p *putBack) closeNamespace() (bool, error) {
-	last := p.changes[len(p.changes)-1]
-	if string(last.key) != p.selected.namespace.key() {
-		return false, nil
-	}
-	current, err := p.values([][]byte{last.key}, 0)
+	key := []byte(p.selected.namespace.key())
+	current, err := p.values([][]byte{key}, 0)
 	if err != nil || current[0] == nil {
 		return true, err
 	}
-	if !terminating(current[0]) {
+	if !terminating(current[0]) && !p.recreatesPods() {
 		return false, nil
 	}
-	return true, p.writeBatch([]change{{key: last.key}})
+	fmt.Fprintf(p.c.Stderr, "removing the Namespace object; if this command is interrupted, run it again with %s\n",
+		p.source.flag())
+	if err := p.writeBatch([]change{{key: key}}); err != nil {
+		return false, err
+	}
+	p.c.sleep(cacheDelay)
+	return true, nil
 }
 
 // settle puts back the restored objects that controllers remove, and deletes their replacements, until there has been
