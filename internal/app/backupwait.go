@@ -108,7 +108,8 @@ func (rc *recoverer) backupWaitReason(err error) string {
 	if rc.cfg.Backup.Key != "" {
 		command += " --identity RESTORE-KEY"
 	}
-	return fmt.Sprintf("this member has no data, but %s. To get the data back, run `%s`. "+
+	return fmt.Sprintf("this member has no data, but %s. To get the data back, run `%s` "+
+		"for only one member; it prints the commands for the others. "+
 		"If this really is a new cluster, start it with another --backup-url, or with none for now", found, command)
 }
 
