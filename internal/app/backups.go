@@ -2,7 +2,9 @@ package app
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"github.com/robfig/cron/v3"
@@ -29,8 +31,11 @@ func backupConfig(b *config.Backup, out Outside) (c scheduler.Config, err error)
 	}
 	if b.Key != "" {
 		c.Key, err = backup.ReadMemberKey(out.FS, b.Key)
+		if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+			err = pathErr.Err // The name is left out, because it may be a key that was pasted by mistake.
+		}
 		if err != nil {
-			return c, fmt.Errorf("--backup-key: %w", err)
+			return c, fmt.Errorf("cannot read the file that --backup-key names: %w", err)
 		}
 	}
 	if b.Schedule == "" {

@@ -75,6 +75,7 @@ func TestSecretsInFlagsAreNotLogged(t *testing.T) {
 		{args: []string{"--backup-url=s3://bucket?secret-key=" + secret}},
 		{args: []string{"--backup-url=ftp://bucket?secret-key=" + secret}},
 		{args: []string{"--backup-key=AGE-SECRET-KEY-" + secret}},
+		{args: []string{"--backup-url=file:///backups", "--backup-key=keelson-signing-key:" + secret}},
 		{args: []string{"--key-file=-----BEGIN PRIVATE KEY-----\n" + secret + "\n-----END PRIVATE KEY-----"}},
 		{args: []string{"--advertise-client-urls=ftp://ann:" + secret + "@host"}},
 		{args: []string{"--discovery-endpoints=http://ann:" + secret + "@host:2379"}},

@@ -160,7 +160,7 @@ func shownValue(flag, value string) string {
 	switch flag {
 	case "discovery-password":
 		return hidden
-	case "encryption-key", "backup-url": // these flags take no secrets, but operators paste secrets by mistake
+	case "encryption-key", "backup-url", "backup-key": // these take no secrets, but operators paste secrets by mistake
 		return hidden
 	case "discovery-user":
 		user, _, hasPassword := strings.Cut(value, ":") // the syntax of etcdctl --user

@@ -106,6 +106,12 @@ func TestBackupRestoreCluster(t *testing.T) {
 			if waiting {
 				m.Launch()
 				m.Log.Await(t, "not bootstrapping an empty cluster")
+				live, _ := gatewayGet(t, m.ClientURL()+"/livez")
+				ready, advice := gatewayGet(t, m.ClientURL()+"/readyz")
+				if live != 200 || ready != 503 || !strings.Contains(advice, "etcdutl backup restore") {
+					t.Errorf("while waiting: /livez %d, /readyz %d %q; want 200, and 503 with the restore command",
+						live, ready, advice)
+				}
 			}
 		}
 		backups.restore(members, good)

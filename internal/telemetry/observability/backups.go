@@ -36,7 +36,7 @@ func (m *Metrics) CollectBackups(read func() (Backups, bool)) {
 		bytes:    backupDesc("bytes_total", "Bytes stored in the repository."),
 		pinned:   backupDesc("pinned_bytes", "Disk space held by compacted history that is not backed up yet."),
 		gaps:     backupDesc("gaps", "Number of periods that cannot be restored."),
-		damaged:  backupDesc("damaged_files", "Number of files in the repository that are missing, damaged or foreign."),
+		damaged:  backupDesc("damaged_files", "Number of backup files that are missing, damaged or foreign."),
 	})
 }
 
