@@ -28,7 +28,7 @@ func TestKubernetes(t *testing.T) {
 			kubernetes: true,
 			settings: settings{
 				"backup-url":       "file://" + filepath.ToSlash(t.TempDir()),
-				"backup-plaintext": "true",
+				"backup-plaintext": true,
 				"encryption-key":   "file:" + key,
 				"limits-file":      limits,
 			},
