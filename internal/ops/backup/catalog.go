@@ -349,7 +349,8 @@ func (g *Generation) silentSince(later *Generation) bool {
 		return false
 	}
 	found, ok := later.Description.Found[g.ID]
-	return ok && (g.progress() == found || g.expired())
+	return ok && (g.progress() == found || g.Expired())
 }
 
-func (g *Generation) expired() bool { return g.Heartbeat != nil && g.Heartbeat.Expired }
+// Expired reports whether a later generation has applied its retention policy to g, so that only bases remain.
+func (g *Generation) Expired() bool { return g.Heartbeat != nil && g.Heartbeat.Expired }

@@ -72,7 +72,7 @@ func (g *Generation) link() {
 
 // liveLogs returns the log files, except in an expired generation, where they only await their deletion.
 func (g *Generation) liveLogs() []*Log {
-	if g.expired() {
+	if g.Expired() {
 		return nil
 	}
 	return g.Logs

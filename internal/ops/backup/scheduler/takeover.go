@@ -45,8 +45,12 @@ func (m *Manager) takeOver(ctx context.Context) error {
 		m.wrongData = errors.Is(err, errWrongData)
 		return err
 	}
-	m.Logger.Warn("the backups contain changes that this cluster never made, so its data directories were copied or "+
-		"rolled back, or an earlier leader had wrong data; starting a new generation and keeping the old backups",
+	reason := "the backups contain changes that this cluster never made, so its data directories were copied or " +
+		"rolled back, or an earlier leader had wrong data"
+	if foreign.Expired() {
+		reason = "the backups of this cluster's generation have expired, because another cluster had replaced it"
+	}
+	m.Logger.Warn(reason+"; starting a new generation and keeping the old backups",
 		zap.Stringer("generation", foreign.ID), zap.Int64("backed-up-revision", foreign.Newest.Revision),
 		zap.Int64("revision", m.revision()))
 	if err := m.Server.ForkGeneration(ctx, foreign.ID, 0); err != nil {
@@ -91,6 +95,11 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 	}
 	if m.Server.Generation().ID != generation.ID {
 		return nil, errNotOnDuty
+	}
+	if g.Expired() {
+		// A descendant has deleted the log, so the end of the backups no longer shows how far the generation got.
+		// Continuing it could give other data to restore points that have already been printed.
+		return g, nil
 	}
 	s, err := m.capture(ctx)
 	if err != nil {
