@@ -421,29 +421,8 @@ func TestBackupClock(t *testing.T) {
 	})
 }
 
-// TestBackupsOfHistories checks that backups restore the correct data even if the members suffer random faults.
-func TestBackupsOfHistories(t *testing.T) {
-	skipIfShort(t)
-	for seed := uint64(1); seed <= 3; seed++ {
-		s := scriptOf(seed, 6)
-		s.damage = false // TestSim covers damage and outages
-		s.outages = nil
-		synctest.Test(t, func(t *testing.T) {
-			s.backups = newBucket(t)
-			s.backups.rng = rand.New(rand.NewPCG(seed, 5))
-			rec, j := s.execute()
-			for _, problem := range rec.End.Problems {
-				t.Errorf("seed %d: %s", seed, problem)
-			}
-			if t.Failed() {
-				t.Log(j.newest(100))
-			}
-		})
-	}
-}
-
 // compare restores a sample of revisions and compares each with the recorded history.
-func (b *bucket) compare(c *cluster, rec *consistency.Record) {
+func (b *bucket) compare(c *cluster, rec *consistency.Record, mayHaveGaps bool) {
 	if b == nil {
 		return
 	}
@@ -463,6 +442,14 @@ func (b *bucket) compare(c *cluster, rec *consistency.Record) {
 	}) {
 		c.problem("revision %d is not backed up in a single generation", rec.FinalRev)
 		return
+	}
+	// Damage or a lack of disk space can make members drop history that has not been saved.
+	if slices.ContainsFunc(g.Gaps, isAvoidable) && !mayHaveGaps {
+		c.problem("the backups have the gaps %v, want none", g.Gaps)
+	}
+	_, err := backup.NewRepository(b.Store, nil).Verify(context.Background(), g.ID, memfs.NewMem(), "verifying")
+	if err != nil && len(g.Gaps) == 0 {
+		c.problem("verifying the backups: %v", err)
 	}
 	for i := range int64(40) {
 		// Sample evenly from the final revision back to the first base backup.

@@ -54,6 +54,13 @@ func (c *machineClock) jump(d time.Duration) {
 	c.jumped += d
 }
 
+// skip advances both the wall clock and the monotonic clock by d. Timers that are already running keep their due time.
+func (c *machineClock) skip(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.base += d
+}
+
 // run sets the clock's rate. Timers that are already running keep their due time.
 func (c *machineClock) run(rate float64) {
 	c.mu.Lock()

@@ -38,6 +38,8 @@ type cluster struct {
 	backups  backup.Store // shared by all members; nil means no backups
 
 	scrubInterval time.Duration // --scrub-interval; 0 is the default
+	// configure, if not nil, changes the flags of each member before it starts.
+	configure func(*config.Config)
 
 	mu       sync.Mutex
 	nodes    []*node

@@ -16,7 +16,7 @@
 //	messages_test.go    Raft messages, which can be lost, duplicated or delayed.
 //	clock_test.go       A clock for each member. The wall clock can jump while the monotonic clock
 //	                    continues, as on a real machine. The clock can also run slow or be frozen.
-//	backups_test.go     An external backup bucket that fails occasionally. Only some tests use it.
+//	backups_test.go     An external backup bucket that fails occasionally. Three histories in seven use it.
 //
 // Client requests take the same paths as on a real connection, but without HTTP/2 framing: they are
 // handled inline, asynchronously, or in their own goroutine (calls_test.go). Watches are served from a
@@ -73,17 +73,29 @@
 //   - no term has two leaders;
 //   - writes are acknowledged after the faults end, and during any fault that leaves a majority
 //     intact (TestWritesGoOn);
-//   - members can be added, promoted and removed within a time limit.
+//   - members can be added, promoted and removed within a time limit;
+//   - the backups pass verification, and restore the recorded history.
 //
 // Two faults are deliberately left out. Clocks never run fast, because leases are measured by the
 // leader's monotonic clock and would expire early. Proposals are never duplicated, because a real
 // connection does not duplicate them and the copy would become a second log entry.
+//
+// # The model of backups
+//
+// TestBackupModel uses the same machines for a different kind of run, with disasters that a history cannot have:
+// wiped disks, rollbacks, restores and tampering. It compares restores with a model of every state that has existed.
+//
+//	backupmodel_test.go       The steps: requests, faults and disasters.
+//	backupmodelstate_test.go  The model.
+//	backupmodelcheck_test.go  What a restore may return, and when it must succeed.
+//	backupmodelstore_test.go  The faulty store, and tampering.
 //
 // # Commands
 //
 //	go test ./test/sim    run a few short histories
 //	make sim TIME=10m     run as many histories as possible in ten minutes
 //	make sim SEED=7       replay one history exactly (a failing test prints this command)
+//	go test ./test/sim -run TestBackupModel -sim.runs 50    run the model of backups with more seeds
 //
 // The flags are defined in sim_test.go. TestPlantedFaultsAreFound injects bugs to verify that the
 // checks find them.

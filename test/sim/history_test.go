@@ -48,9 +48,10 @@ type script struct {
 	hurried time.Duration
 	// crowded makes members propose one write at a time. Other writes wait, and some are rejected.
 	crowded bool
-	// backups is the bucket that receives backups, which are compared with the history at the end. If it is
-	// nil, no backups are taken.
-	backups *bucket
+	// backedUp makes the members take backups, which are compared with the history at the end. Each run of the
+	// script then gets a new bucket in backups.
+	backedUp bool
+	backups  *bucket
 	// damage enables the faults that damage files. Histories without those faults are checked more strictly: no
 	// member may exit or find damage.
 	damage bool
@@ -100,7 +101,7 @@ func (s script) execute() (*consistency.Record, *journal) {
 		}
 		if len(c.problems) == 0 {
 			h.finish(rec)
-			s.backups.compare(c, rec)
+			s.backups.compare(c, rec, s.damage)
 		} else {
 			h.giveUp(rec)
 		}

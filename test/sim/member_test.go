@@ -35,6 +35,9 @@ var smallSizes = app.Sizes{
 	IndexBytes:         2 << 10,
 }
 
+// catchUpEntries is how many entries a member keeps when it truncates its raft log.
+const catchUpEntries = 15
+
 // peerPatience is how long a connection to the peer port may be idle.
 const peerPatience = 5 * time.Second
 
@@ -117,7 +120,7 @@ func (b *node) url() string { return "http://" + address(b.place) }
 func (b *node) config() (*config.Config, error) {
 	cfg := config.Default()
 	cfg.Name, cfg.DataDir, cfg.WALDir, cfg.ForceNewCluster = b.name, dataDir, b.walDir, b.force
-	cfg.Raft.SnapshotCount, cfg.Raft.SnapshotCatchUpEntries = 60, 15
+	cfg.Raft.SnapshotCount, cfg.Raft.SnapshotCatchUpEntries = 60, catchUpEntries
 	cfg.Cluster.Initial, cfg.Cluster.State, cfg.Cluster.Token = b.initial, b.state, fmt.Sprint("seed-", b.c.seed)
 	cfg.Cluster.StrictReconfig = false
 	cfg.Encryption.Key, cfg.Encryption.Refresh, cfg.Encryption.Rotation = b.keys, 5*time.Second, b.keyAge
@@ -125,6 +128,9 @@ func (b *node) config() (*config.Config, error) {
 	cfg.Scrub.Interval = cmp.Or(b.c.scrubInterval, cfg.Scrub.Interval)
 	cfg.Backup.LogInterval = time.Second
 	cfg.Auth.BcryptCost, cfg.ClientTLS.ClientCertAuth = 4, true
+	if b.c.configure != nil {
+		b.c.configure(&cfg)
+	}
 	urls, err := config.ParseURLs([]string{b.url()})
 	cfg.Advertise.Peer = urls
 	return &cfg, err

@@ -44,9 +44,6 @@ func digest(transcript []string) string {
 // checkReplay runs a history again and reports the first line that differs from the first run.
 func checkReplay(t *testing.T, s script, first []string) {
 	t.Helper()
-	if s.backups != nil {
-		return // the bucket still holds the backups of the first run
-	}
 	rec, j := execute(t, s)
 	second := transcript(t, rec, j)
 	if slices.Equal(first, second) {

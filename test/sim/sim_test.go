@@ -37,6 +37,7 @@ const defaultSteps = 12
 // scriptOf returns the script for a seed.
 func scriptOf(seed uint64, steps int) script {
 	s := script{seed: seed, members: 3 + 2*int((seed+1)%2), steps: steps, planted: plant(*simPlant), crowded: seed%5 == 0}
+	s.backedUp = seed%7 < 3 // Seven shares no factor with the periods of the other settings.
 	if *simSteps > 0 {
 		s.steps = *simSteps
 	}
@@ -178,6 +179,12 @@ func execute(t *testing.T, s script) (rec *consistency.Record, j *journal) {
 		stop := seedScheduler(t, s.seed)
 		defer stop()
 	}
-	synctest.Test(t, func(*testing.T) { rec, j = s.execute() })
+	synctest.Test(t, func(t *testing.T) {
+		if s.backedUp {
+			s.backups = newBucket(t)
+			s.backups.rng = rand.New(rand.NewPCG(s.seed, 6))
+		}
+		rec, j = s.execute()
+	})
 	return rec, j
 }
