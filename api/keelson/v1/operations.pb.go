@@ -1148,7 +1148,12 @@ type BackupStatusResponse struct {
 	// latest is the newest restore point of the generation, or empty if nothing can be restored.
 	Latest string `protobuf:"bytes,22,opt,name=latest,proto3" json:"latest,omitempty"`
 	// notes lists things that are worth knowing but are not problems.
-	Notes         []string `protobuf:"bytes,23,rep,name=notes,proto3" json:"notes,omitempty"`
+	Notes []string `protobuf:"bytes,23,rep,name=notes,proto3" json:"notes,omitempty"`
+	// confirmed reports that this member is on duty, and has compared the backups of the generation with
+	// its own history. Until then, they may hold a history that a rollback of the disks has discarded.
+	Confirmed bool `protobuf:"varint,24,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	// logs_changes is false if the member saves only full backups.
+	LogsChanges   bool `protobuf:"varint,25,opt,name=logs_changes,json=logsChanges,proto3" json:"logs_changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1342,6 +1347,20 @@ func (x *BackupStatusResponse) GetNotes() []string {
 		return x.Notes
 	}
 	return nil
+}
+
+func (x *BackupStatusResponse) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
+	}
+	return false
+}
+
+func (x *BackupStatusResponse) GetLogsChanges() bool {
+	if x != nil {
+		return x.LogsChanges
+	}
+	return false
 }
 
 // BackupGap is a period from which no revision can be restored.
@@ -3705,7 +3724,7 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\x13ConsoleCodeResponse\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04urls\x18\x02 \x03(\tR\x04urls\"\x15\n" +
-	"\x13BackupStatusRequest\"\xf7\x05\n" +
+	"\x13BackupStatusRequest\"\xb8\x06\n" +
 	"\x14BackupStatusResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x17\n" +
 	"\aon_duty\x18\x02 \x01(\bR\x06onDuty\x12\x10\n" +
@@ -3736,7 +3755,9 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"generation\x12\x1a\n" +
 	"\bproblems\x18\x15 \x03(\tR\bproblems\x12\x16\n" +
 	"\x06latest\x18\x16 \x01(\tR\x06latest\x12\x14\n" +
-	"\x05notes\x18\x17 \x03(\tR\x05notes\"K\n" +
+	"\x05notes\x18\x17 \x03(\tR\x05notes\x12\x1c\n" +
+	"\tconfirmed\x18\x18 \x01(\bR\tconfirmed\x12!\n" +
+	"\flogs_changes\x18\x19 \x01(\bR\vlogsChanges\"K\n" +
 	"\tBackupGap\x12 \n" +
 	"\ffrom_unix_ms\x18\x01 \x01(\x03R\n" +
 	"fromUnixMs\x12\x1c\n" +

@@ -80,6 +80,8 @@ type Manager struct {
 		sync.Mutex
 		active  bool            // this member has taken over
 		waiting []chan<- result // callers waiting for the next base
+		// confirmed is the generation whose backups the last takeover compared with this member's history.
+		confirmed base.GenerationID
 		// These errors say why the last attempt failed. Each is nil after a success.
 		chainErr, baseErr, recheckErr, cleanupErr error
 

@@ -72,7 +72,7 @@ func (r report) note(format string, args ...any) {
 func (m *Manager) status(ctx context.Context) *keelsonv1.BackupStatusResponse {
 	r := report{&keelsonv1.BackupStatusResponse{
 		MemberId: uint64(m.MemberID), OnDuty: m.OnDuty(), Url: m.Store.String(),
-		PinnedBytes: m.Server.Space.HistoryBytes(),
+		PinnedBytes: m.Server.Space.HistoryBytes(), LogsChanges: m.LogInterval > 0,
 	}}
 	if m.Key != nil {
 		r.Recipients = 1
@@ -84,6 +84,7 @@ func (m *Manager) status(ctx context.Context) *keelsonv1.BackupStatusResponse {
 		return r.BackupStatusResponse
 	}
 	r.Generation = id.String()
+	m.update(func() { r.Confirmed = m.mu.active && m.mu.confirmed == id })
 
 	ctx, cancel := m.withTimeout(ctx, readTimeout)
 	defer cancel()
