@@ -96,6 +96,8 @@ func TestHideSecrets(t *testing.T) {
 		"open 2026-01-02-ab:" + key + ": no":  "open 2026-01-02-ab:***: no",
 		"open AGE-SECRET-KEY-1QQPZ: no":       "open AGE-SECRET-KEY-***: no",
 
+		"keelson-signing-key: " + key + "\nage1x": "keelson-signing-key: ***\nage1x",
+
 		"-----BEGIN EC PRIVATE KEY-----\nMHc=\n-----END":  "-----BEGIN EC PRIVATE KEY-----***-----END",
 		`-----BEGIN PRIVATE KEY-----\nMH\r\nc=\n-----END`: "-----BEGIN PRIVATE KEY-----***-----END",
 	} {

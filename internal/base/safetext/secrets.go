@@ -24,6 +24,8 @@ var secrets = []struct {
 	{"priv-key=", regexp.MustCompile(`(priv-key=)[^,"\\\n]+`), "${1}" + Hidden},
 	// The private key for encrypted backups.
 	{"AGE-SECRET-KEY-", regexp.MustCompile(`(AGE-SECRET-KEY-)[A-Z0-9-]+`), "${1}" + Hidden},
+	// The key that signs backups.
+	{"keelson-signing-key:", regexp.MustCompile(`(keelson-signing-key: *)[A-Za-z0-9+/=]+`), "${1}" + Hidden},
 	// A private key in PEM format, with real or escaped line breaks.
 	{"PRIVATE KEY-----", regexp.MustCompile(`(-----BEGIN [A-Z ]*PRIVATE KEY-----)(?:[A-Za-z0-9+/=\s]|\\+[nr])+`),
 		"${1}" + Hidden},
