@@ -82,3 +82,6 @@ func (p *Retrying) Lock(name string) (lock io.Closer, err error) {
 // removeInSteps implements stepRemover. It needs no retry, because if no descriptor is available, the file
 // is simply removed in one step.
 func (p *Retrying) removeInSteps(name string) error { return RemoveLarge(p.FS, name) }
+
+// confine implements confiner.
+func (p *Retrying) confine(root string) FS { return &Retrying{Confine(p.FS, root), p.Retry} }

@@ -13,6 +13,8 @@ var (
 	ErrNoSpace = errors.New("no space left on device")
 	// ErrLocked means that another process or another File has the lock.
 	ErrLocked = errors.New("file is locked by another process")
+	// ErrNotRegular means that a name is a special file, or a symbolic link where none is allowed.
+	ErrNotRegular = errors.New("it is a symbolic link or a special file, which is not allowed here; move it away")
 )
 
 // Info is the result of Stat.
@@ -27,6 +29,10 @@ type Info struct {
 
 // FS is a file system. Names use '/' on every platform. All methods may be called from any
 // goroutine.
+//
+// Create, OpenReadWrite and Lock return ErrNotRegular if the last element of the name is a symbolic link, because
+// whoever can write to a directory could otherwise have any file overwritten. They and Open also return that error
+// for a special file such as a named pipe, which could block forever.
 type FS interface {
 	// Create creates an empty file with mode 0600, open for reading and writing. An existing
 	// file is truncated.

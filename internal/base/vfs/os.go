@@ -77,11 +77,15 @@ func (OS) Stat(name string) (Info, error) {
 	if err != nil {
 		return Info{}, wrapOS(err)
 	}
+	return infoOf(st), nil
+}
+
+func infoOf(st fs.FileInfo) Info {
 	info := Info{Size: st.Size(), IsDir: st.IsDir(), Mode: st.Mode()}
 	if info.IsDir {
 		info.Volume = volumeOf(st)
 	}
-	return info, nil
+	return info
 }
 
 // SyncDir implements FS.
@@ -118,15 +122,68 @@ type osFile struct {
 }
 
 func openOS(name string, flag int) (*osFile, error) {
-	f, err := os.OpenFile(filepath.FromSlash(name), flag, fileMode)
+	native, stat := filepath.FromSlash(name), os.Stat
+	if flag != os.O_RDONLY {
+		flag, stat = flag|noFollow, os.Lstat
+	}
+	// This check gives a clear error and keeps devices from being opened. If the file is exchanged after the check,
+	// the flags and the second check in openChecked still protect the caller.
+	st, err := stat(native)
+	if err == nil && isSpecial(st) && flag&os.O_EXCL == 0 {
+		return nil, PathError("open", name, ErrNotRegular)
+	}
+	return openChecked(name, flag, func(flag int) (*os.File, error) { return os.OpenFile(native, flag, fileMode) })
+}
+
+// isSpecial reports whether a file is a symbolic link, a pipe, a socket or a device. The null device does not
+// count, because it is a common way to name an empty file.
+func isSpecial(st fs.FileInfo) bool {
+	if st.Mode()&fs.ModeDevice != 0 {
+		null, err := os.Stat(os.DevNull)
+		return err != nil || !os.SameFile(st, null)
+	}
+	return st.Mode()&(fs.ModeSymlink|fs.ModeNamedPipe|fs.ModeSocket) != 0
+}
+
+// openChecked opens a file with the given function, without waiting for a pipe, and rejects special files.
+func openChecked(name string, flag int, open func(flag int) (*os.File, error)) (*osFile, error) {
+	f, err := open(flag | noWait)
+	if errors.Is(err, syscall.EWOULDBLOCK) {
+		// Another process has a lease, which only a regular file can have. The kernel limits this wait.
+		f, err = open(flag)
+	}
 	if err != nil {
 		return nil, wrapOS(err)
+	}
+	st, err := f.Stat()
+	if err == nil && isSpecial(st) {
+		err = PathError("open", name, ErrNotRegular)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
 	}
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return nil, errors.Join(wrapOS(err), f.Close())
 	}
-	return &osFile{f: f, raw: raw, name: name}, nil
+	file := &osFile{f: f, raw: raw, name: name}
+	if err := file.control("open", setBlocking); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return file, nil
+}
+
+// FollowLinks returns the name of the file that a symbolic link leads to, or the name itself if there is no such
+// file. It is for output files that the user has named, such as /dev/stdout.
+func FollowLinks(fsys FS, name string) string {
+	if _, ok := fsys.(OS); !ok {
+		return name
+	}
+	target, err := filepath.EvalSymlinks(filepath.FromSlash(name))
+	if err != nil {
+		return name
+	}
+	return filepath.ToSlash(target)
 }
 
 func (f *osFile) Name() string { return f.name }

@@ -12,18 +12,29 @@ import (
 
 const mapSupported = true
 
+// Flags for opening files.
+const (
+	noFollow = unix.O_NOFOLLOW
+	noWait   = unix.O_NONBLOCK
+)
+
+// setBlocking undoes noWait, which a file system in user space might apply to reads and writes.
+func setBlocking(fd uintptr) error { return unix.SetNonblock(int(fd), false) }
+
 // isNoSpace reports whether err means a full disk or quota.
 func isNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
 func syncDir(dir string) error {
-	d, err := os.Open(dir)
+	d, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}
 	return errors.Join(d.Sync(), d.Close())
 }
+
+func syncOpenDir(d *os.File) error { return d.Sync() }
 
 func volumeOf(st os.FileInfo) uint64 { return uint64(st.Sys().(*syscall.Stat_t).Dev) }
 

@@ -75,3 +75,66 @@ func TestOSModes(t *testing.T) {
 		}
 	}
 }
+
+// TestOSLinksAndPipes checks that no write follows a link in the last element, and that no call waits for a pipe.
+func TestOSLinksAndPipes(t *testing.T) {
+	dir, fsys := t.TempDir(), OS{}
+	must(t, WriteFile(fsys, dir+"/key", []byte("secret")))
+	must(t, os.Symlink("key", dir+"/link"))
+	must(t, os.Symlink("missing", dir+"/dangling"))
+	must(t, os.Symlink(".", dir+"/dir"))
+	must(t, syscall.Mkfifo(dir+"/pipe", 0o600))
+	for _, name := range []string{"/link", "/dangling", "/pipe"} {
+		_, create := fsys.Create(dir + name)
+		_, write := fsys.OpenReadWrite(dir + name)
+		_, lock := fsys.Lock(dir + name)
+		for call, err := range map[string]error{"Create": create, "OpenReadWrite": write, "Lock": lock} {
+			if !errors.Is(err, ErrNotRegular) {
+				t.Errorf("%s(%s) returned %v, want ErrNotRegular", call, name, err)
+			}
+		}
+	}
+	if _, err := fsys.Open(dir + "/pipe"); !errors.Is(err, ErrNotRegular) {
+		t.Errorf("Open of a pipe returned %v, want ErrNotRegular", err)
+	}
+	if fsys.SyncDir(dir+"/pipe") == nil {
+		t.Error("SyncDir of a pipe succeeded, want an error")
+	}
+	for name, want := range map[string]string{dir + "/link": "secret", os.DevNull: ""} {
+		got, err := ReadFile(fsys, name, 100)
+		if err != nil || string(got) != want {
+			t.Errorf("ReadFile(%s) = %q, %v; want %q", name, got, err, want)
+		}
+	}
+	must(t, WriteFile(fsys, dir+"/dir/new", nil))
+	must(t, fsys.SyncDir(dir+"/dir"))
+	must(t, WriteFile(fsys, FollowLinks(fsys, dir+"/link"), nil))
+}
+
+func TestConfine(t *testing.T) {
+	dir := t.TempDir()
+	must(t, OS{}.MkdirAll(dir+"/real"))
+	must(t, WriteFile(OS{}, dir+"/key", []byte("secret")))
+	must(t, os.Symlink("real", dir+"/root"))
+	must(t, os.Symlink(dir, dir+"/real/up"))
+	root := dir + "/root"
+	fsys := Confine(&Retrying{FS: OS{}}, root)
+	must(t, fsys.MkdirAll(root+"/a/b"))
+	must(t, WriteFile(fsys, root+"/a/b/c", nil))
+	must(t, SyncParents(fsys, root+"/a/b"))
+
+	_, open := fsys.Open(root + "/up/key")
+	_, create := fsys.Create(root + "/up/key")
+	_, list := fsys.List(root + "/up")
+	for call, err := range map[string]error{
+		"Open": open, "Create": create, "List": list, "Remove": fsys.Remove(root + "/up/key"),
+		"MkdirAll": fsys.MkdirAll(root + "/up/new"), "Rename": fsys.Rename(root+"/a/b/c", root+"/up/key"),
+	} {
+		if !errors.Is(err, ErrNotRegular) {
+			t.Errorf("%s through a link returned %v, want ErrNotRegular", call, err)
+		}
+	}
+	if _, err := fsys.Open(dir + "/key"); !errors.Is(err, errOutside) {
+		t.Errorf("Open outside the root returned %v, want %v", err, errOutside)
+	}
+}

@@ -9,6 +9,14 @@ import (
 
 const mapSupported = false
 
+// Flags for opening files. Windows has no pipes among its files, and only openOS checks for links.
+const (
+	noFollow = 0
+	noWait   = 0
+)
+
+func setBlocking(uintptr) error { return nil }
+
 // isNoSpace reports whether err means a full disk or quota.
 func isNoSpace(err error) bool {
 	return errors.Is(err, windows.ERROR_DISK_FULL) ||
@@ -21,6 +29,8 @@ func (f *osFile) syncData() error { return wrapOS(f.f.Sync()) }
 // syncDir does nothing: NTFS journals names, and directories cannot be flushed by ordinary
 // processes.
 func syncDir(string) error { return nil }
+
+func syncOpenDir(*os.File) error { return nil }
 
 func volumeOf(os.FileInfo) uint64 { return 0 }
 

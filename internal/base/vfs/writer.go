@@ -7,8 +7,11 @@ type WriterProbe struct{ file *os.File }
 
 // ProbeWriters opens a probe for the named file.
 func ProbeWriters(name string) (WriterProbe, error) {
-	file, err := os.Open(name)
-	return WriterProbe{file}, err
+	file, err := openOS(name, os.O_RDONLY)
+	if err != nil {
+		return WriterProbe{}, err
+	}
+	return WriterProbe{file.f}, nil
 }
 
 // HasWriter reports whether the file is open for writing. It is false where the system cannot tell.

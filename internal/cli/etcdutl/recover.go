@@ -326,7 +326,7 @@ func (r *recovering) planCommand() *cobra.Command {
 			if out != "" {
 				b, err := json.MarshalIndent(p, "", "  ")
 				if err == nil {
-					err = vfs.WriteFile(r.FS, out, append(b, '\n'))
+					err = vfs.WriteFile(r.FS, vfs.FollowLinks(r.FS, out), append(b, '\n'))
 				}
 				if err != nil {
 					return err

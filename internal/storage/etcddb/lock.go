@@ -19,16 +19,17 @@ var ErrBusy = errors.New("a running etcd has it open")
 // using bbolt, and waits at most timeout for the lock; a timeout of 0 means no limit. Lock writes nothing.
 // The name is a path in the operating system's file system.
 func Lock(name string, timeout time.Duration) (io.Closer, error) {
-	db, err := bolt.Open(name, 0o600, &bolt.Options{ReadOnly: true, Timeout: timeout})
-	if errors.Is(err, bolterrors.ErrTimeout) {
-		return nil, fmt.Errorf("%s: %w", name, ErrBusy)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
-	}
+	// The probe comes first because it rejects a named pipe, on which bbolt would wait forever.
 	probe, err := vfs.ProbeWriters(name)
 	if err != nil {
-		return nil, errors.Join(err, db.Close())
+		return nil, err
+	}
+	db, err := bolt.Open(name, 0o600, &bolt.Options{ReadOnly: true, Timeout: timeout})
+	if errors.Is(err, bolterrors.ErrTimeout) {
+		err = ErrBusy
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), probe.Close())
 	}
 	return lock{db, probe}, nil
 }
