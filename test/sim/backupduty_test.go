@@ -79,8 +79,8 @@ func TestBackupOfRolledBackDisk(t *testing.T) {
 				if d := g.Description; d.Parent != old.ID || d.Reason != base.ReasonFork || g.Err() != nil {
 					t.Errorf("the new generation is %+v with error %v, want an intact fork of %s", d, g.Err(), old.ID)
 				}
-				if p, _ := s.restored(b, backup.Selector{}); p.Generation != g.ID {
-					t.Errorf("latest is %s, want generation %s", p, g.ID)
+				if p, _ := s.restored(b, backup.Selector{Generation: g.ID.String()}); p.Revision != g.Newest.Revision {
+					t.Errorf("the new generation ends at %s, want revision %d", p, g.Newest.Revision)
 				}
 				if p, _ := s.restored(b, backup.Selector{Generation: old.ID.String()}); p.Revision != old.Newest.Revision {
 					t.Errorf("the old generation ends at %s, want revision %d", p, old.Newest.Revision)

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"keelson/internal/base"
 	"keelson/internal/state"
@@ -43,25 +44,42 @@ type Segment struct {
 type Mark struct {
 	Revision int64  `json:"r"`
 	Time     Millis `json:"t"`
+	// After is the last time at which the store was known not to have passed the previous mark, or 0 if there is no
+	// such time. The revisions between the two marks were therefore written between After and Time.
+	After Millis `json:"a,omitzero"`
 }
 
-// maxMarks is the most marks that a segment keeps. After a long outage of the store, only every nth mark is kept.
+// thinMarks keeps every nth mark, including the last, so that at most limit marks are left.
+func thinMarks(all []Mark, limit int) []Mark {
+	if len(all) <= limit {
+		return all
+	}
+	var kept []Mark
+	for group := range slices.Chunk(all, (len(all)+limit-1)/limit) {
+		m := group[len(group)-1]
+		m.After = group[0].After
+		kept = append(kept, m)
+	}
+	return kept
+}
+
+// maxMarks is the most marks that a segment keeps, which matters after a long outage of the store.
 const maxMarks = 10_000
 
-// thinMarks returns the first mark of each revision in the segment, at most maxMarks of them.
-func (s Segment) thinMarks() []Mark {
-	var all, kept []Mark
+// ownMarks returns the marks that date the segment's revisions.
+func (s Segment) ownMarks() []Mark {
+	var own []Mark
 	last := s.From.Revision
 	for _, m := range s.Marks {
-		if m.Revision > last && m.Revision <= s.To.Revision {
-			all = append(all, m)
+		if m.Revision > s.To.Revision {
+			m.Revision, m.Time = s.To.Revision, s.To.Time
+		}
+		if m.Revision > last {
+			own = append(own, m)
 			last = m.Revision
 		}
 	}
-	for i := 0; i < len(all); i += (len(all) + maxMarks - 1) / maxMarks {
-		kept = append(kept, all[i])
-	}
-	return kept
+	return thinMarks(own, maxMarks)
 }
 
 // The payload of a segment is a sequence of items: a kind, and then varints with the main revision, the
@@ -225,7 +243,7 @@ func (w *Writer) WriteLog(ctx context.Context, s Segment, write func(*LogWriter)
 }
 
 func (w *Writer) writeLog(ctx context.Context, s Segment, write func(*LogWriter) error) (int64, error) {
-	s.Marks = s.thinMarks()
+	s.Marks = s.ownMarks()
 	l := Log{From: s.From, To: s.To, Segments: 1, Earliest: s.To.Time, Latest: s.To.Time}
 	for _, m := range s.Marks {
 		l.Earliest, l.Latest = min(l.Earliest, m.Time), max(l.Latest, m.Time)

@@ -29,8 +29,8 @@ func (g *Generation) PointAt(p Position) Point { return Point{g.ID, p.Revision, 
 type Selector struct {
 	// Generation is a generation ID or a prefix of one. If it is empty, only one generation may qualify.
 	Generation string
-	// Within, if not 0, restricts the search to that generation and its ancestors, and prefers the youngest that
-	// qualifies. It is ignored if Generation is set.
+	// Within, if not 0, selects that generation if it qualifies, and otherwise restricts the search to its relatives.
+	// It is ignored if Generation is set.
 	Within base.GenerationID
 
 	// At most one of Revision and Time may be set. Index needs Revision; if it is 0, the last index that was saved

@@ -61,6 +61,7 @@ func (r *Repository) Resolve(ctx context.Context, c *Catalog, s Selector, now ti
 	if until := g.Until(); Millis(s.Time.UnixMilli()) > until && found.index == g.Newest.Index {
 		res.Warnings = append(res.Warnings, fmt.Sprintf("the backups end at %s, so later changes are missing", until))
 	}
+	res.Warnings = append(res.Warnings, c.leftBehind(g, s)...)
 	for _, p := range g.Problems[:min(len(g.Problems), maxReported)] {
 		res.Warnings = append(res.Warnings, p.Error())
 	}
@@ -69,26 +70,42 @@ func (r *Repository) Resolve(ctx context.Context, c *Catalog, s Selector, now ti
 
 func isUnverified(g *Generation) bool { return g.Unverified }
 
+// leftBehind returns a warning if the selector chose g over a parent that had more revisions than g started with.
+// That is intended after a rollback, but it is also how a drill on production's addresses would look.
+func (c *Catalog) leftBehind(g *Generation, s Selector) []string {
+	parent := c.Find(g.parent())
+	if parent == nil || s.Generation != "" || s.Revision != 0 || s.Within != 0 {
+		return nil
+	}
+	more := parent.Newest.Revision - g.Description.BranchRevision
+	if more <= 0 || g.Description.BranchRevision == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("generation %s was restored from revision %d of generation %s, "+
+		"so it does not include the %d later revisions of that generation",
+		g.ID, g.Description.BranchRevision, parent.ID, more)}
+}
+
 // choose returns the generation that a selector stands for.
 func (c *Catalog) choose(s Selector) (*Generation, error) {
 	candidates := slices.Clone(c.Generations)
-	switch {
+	keep := func(wanted func(*Generation) bool) {
+		candidates = slices.DeleteFunc(candidates, func(g *Generation) bool { return !wanted(g) })
+	}
+	switch own := c.Find(s.Within); {
 	case s.Generation != "":
-		candidates = slices.DeleteFunc(candidates, func(g *Generation) bool {
-			return !strings.HasPrefix(g.ID.String(), s.Generation)
-		})
+		keep(func(g *Generation) bool { return strings.HasPrefix(g.ID.String(), s.Generation) })
 		if len(candidates) == 0 {
 			return nil, errors.Join(fmt.Errorf("the repository has no generation %s", s.Generation), c.choices(nil))
 		}
-	case s.Within != 0:
-		lineage := c.lineage(s.Within)
-		if len(lineage) == 0 {
-			return nil, fmt.Errorf("the repository has no backups of generation %s yet", s.Within)
-		}
-		// If no generation qualifies, the search in the youngest explains why.
-		return lineage[max(0, slices.IndexFunc(lineage, s.qualifies))], nil
+	case s.Within != 0 && own == nil:
+		return nil, errors.Join(fmt.Errorf("the repository has no backups of generation %s yet", s.Within), c.choices(nil))
+	case s.Within != 0 && c.qualifies(own, s):
+		return own, nil
 	default:
-		candidates = slices.DeleteFunc(candidates, func(g *Generation) bool { return !s.qualifies(g) })
+		keep(func(g *Generation) bool {
+			return c.qualifies(g, s) && (own == nil || g.Description == nil || c.root(g) == c.root(own))
+		})
 		if s.Revision == 0 {
 			candidates = c.withoutSuperseded(candidates)
 		}
@@ -99,28 +116,35 @@ func (c *Catalog) choose(s Selector) (*Generation, error) {
 	case len(c.Generations) == 1:
 		return c.Generations[0], nil
 	case len(candidates) == 0:
-		return nil, errors.Join(errors.New("no generation covers that time or revision"), c.choices(nil))
+		return nil, errors.Join(errors.New("no generation of this cluster covers that time or revision"), c.choices(nil))
 	}
 	return nil, fmt.Errorf("%d generations qualify, because several clusters use this URL or one was replaced; "+
 		"name the one that you want:%s", len(candidates), listGenerations(candidates))
 }
 
-// qualifies reports whether the generation may hold what the selector asks for. A generation that cannot be read
+// qualifies reports whether a generation may hold what the selector asks for. A generation that cannot be read
 // always qualifies, so that damaging it cannot make a restore choose another one.
-func (s Selector) qualifies(g *Generation) bool {
-	switch {
-	case g.Description == nil:
+func (c *Catalog) qualifies(g *Generation, s Selector) bool {
+	if g.Description == nil {
 		return true
+	}
+	// A fork is noticed only when the cluster next reaches the repository, so its history began earlier than it says.
+	isFork := g.Description.Reason == base.ReasonFork
+	switch parent := c.Find(g.parent()); {
+	case s.Revision != 0 && isFork:
+		return s.Revision <= g.Newest.Revision
 	case s.Revision != 0:
 		first := g.logSince().Revision
 		if len(g.Chains) > 0 && (first == 0 || g.Chains[0].Start.Revision < first) {
 			first = g.Chains[0].Start.Revision
 		}
 		return first <= s.Revision && s.Revision <= g.Newest.Revision
-	case !s.Time.IsZero():
-		return !g.began().Time().After(s.Time)
+	case s.Time.IsZero():
+		return true
+	case isFork && parent != nil && s.Time.After(parent.Until().Time()):
+		return true
 	}
-	return true
+	return !g.began().Time().After(s.Time)
 }
 
 // lineage returns a generation and its ancestors, youngest first, as far as they are in the catalog.
@@ -149,18 +173,29 @@ func (c *Catalog) root(g *Generation) base.GenerationID {
 	return oldest.ID
 }
 
-// SupersededBy returns a generation that has replaced g, or nil if there is none. That is a relative of g that was
-// added to the repository after g's last write. Unrelated generations never replace each other, because they may
-// belong to different clusters.
+// SupersededBy returns a generation that has replaced g, or nil if there is none. That is a relative of g that took
+// over g's addresses, and was added to the repository after g's last write. Silence alone is not enough, because the
+// relative may be a drill and g may be idle. Unrelated generations may belong to different clusters.
 func (c *Catalog) SupersededBy(g *Generation) *Generation { return c.supersededAmong(g, c.Generations) }
 
 func (c *Catalog) supersededAmong(g *Generation, others []*Generation) *Generation {
 	for _, later := range others {
-		if later != g && g.silentSince(later) && c.root(later) == c.root(g) {
+		if later != g && g.silentSince(later) && c.root(later) == c.root(g) && (later.tookOver(g) || g.Expired()) {
 			return later
 		}
 	}
 	return nil
+}
+
+// tookOver reports whether g started on an address of the earlier generation, which therefore cannot be running.
+// A fork proves nothing, because a copy of a data directory names the original's addresses wherever it runs.
+func (g *Generation) tookOver(earlier *Generation) bool {
+	peers := earlier.Description.Peers
+	if earlier.Heartbeat != nil {
+		peers = slices.Concat(peers, earlier.Heartbeat.Peers)
+	}
+	return g.Description.Reason != base.ReasonFork &&
+		slices.ContainsFunc(g.Description.Peers, func(url string) bool { return slices.Contains(peers, url) })
 }
 
 func (c *Catalog) withoutSuperseded(all []*Generation) []*Generation {
@@ -222,15 +257,16 @@ type stop struct {
 	revision int64
 	index    base.Index
 	time     Millis
+	after    Millis // see Mark.After
 }
 
-func stopAt(p Position) stop { return stop{p.Revision, p.Index, p.Time} }
+func stopAt(p Position) stop { return stop{revision: p.Revision, index: p.Index, time: p.Time} }
 
 // atRevision finds the restore point of a revision. If index is 0, it takes the last index saved by then.
 func (r *Repository) atRevision(ctx context.Context, g *Generation, revision int64, index base.Index) (stop, error) {
 	if index != 0 {
 		t, err := r.locate(ctx, g, Point{g.ID, revision, index})
-		return stop{revision, index, t.time}, err
+		return stop{revision: revision, index: index, time: t.time}, err
 	}
 	for _, c := range slices.Backward(g.Chains) {
 		if revision == c.End.Revision {
@@ -245,7 +281,7 @@ func (r *Repository) atRevision(ctx context.Context, g *Generation, revision int
 				return stop{}, err
 			}
 			i := slices.IndexFunc(segments, func(s Segment) bool { return s.To.Revision > revision })
-			return stop{revision, segments[i].From.Index, segments[i].timeOf(revision)}, nil
+			return stop{revision: revision, index: segments[i].From.Index, time: segments[i].timeOf(revision)}, nil
 		}
 	}
 	return stop{}, g.cannotRestore(fmt.Sprintf("revision %d", revision))
@@ -357,14 +393,27 @@ func (r *Repository) atTime(ctx context.Context, g *Generation, at, now Millis) 
 	case endsChain[found] && stops[found].time < at:
 		return stop{}, fmt.Errorf("%s is in a period whose changes are not in the backups; "+
 			"name the restore point before it, %s, or after it, %s", at, name(stops[found]), name(stops[found+1]))
+	case !endsChain[found] && stops[found].undatedUntil(stops[found+1], at):
+		return stop{}, fmt.Errorf("the backups do not show which changes had been made by %s, because no member was "+
+			"noting the time; name the restore point before that period, %s, or after it, %s",
+			at, name(stops[found]), name(stops[found+1]))
 	}
 	return stops[found], nil
 }
 
-// stopsAround returns the dated restore points in a log file. If they are all on one side of the given time, it
-// returns only the last, which saves reading the file.
+// timeTolerance is how much older than the requested time the writes that a restore leaves out may be. Members
+// date their revisions once a second.
+const timeTolerance Millis = 3000
+
+// undatedUntil reports whether writes between s and the next stop may have been made well before the given time.
+func (s stop) undatedUntil(next stop, at Millis) bool {
+	return next.revision > s.revision && at-max(s.time, next.after) > timeTolerance
+}
+
+// stopsAround returns the dated restore points in a log file. If they are all on the same side of the given time as
+// the file's start, it returns only the last, which saves reading the file.
 func (r *Repository) stopsAround(ctx context.Context, l *Log, at Millis) ([]stop, error) {
-	if l.Latest <= at || l.Earliest > at {
+	if l.Latest <= at || min(l.From.Time, l.Earliest) > at {
 		return []stop{stopAt(l.To)}, nil
 	}
 	segments, err := r.segmentsOf(ctx, l)
@@ -374,7 +423,7 @@ func (r *Repository) stopsAround(ctx context.Context, l *Log, at Millis) ([]stop
 	var stops []stop
 	for _, s := range segments {
 		for _, m := range s.Marks {
-			stops = append(stops, stop{m.Revision, s.From.Index, m.Time})
+			stops = append(stops, stop{m.Revision, s.From.Index, m.Time, m.After})
 		}
 		stops = append(stops, stopAt(s.To))
 	}

@@ -35,7 +35,7 @@ func TestLatestGeneration(t *testing.T) {
 	want(backup.Selector{}, 3)
 	want(backup.Selector{Time: backuptest.Start.Add(time.Minute)}, 1)
 	want(backup.Selector{Time: backuptest.Start.Add(61 * time.Minute)}, 2)
-	want(backup.Selector{Time: backuptest.Start.Add(61 * time.Minute), Within: 3}, 1)
+	want(backup.Selector{Time: backuptest.Start.Add(61 * time.Minute), Within: 3}, 2)
 	want(backup.Selector{Revision: 7}, 1)
 	ambiguous(backup.Selector{Revision: 2}, first, third)
 
@@ -59,6 +59,58 @@ func TestLatestGeneration(t *testing.T) {
 
 	// An unrelated cluster supersedes nothing.
 	ambiguous(backup.Selector{}, third, f.start(5, 0, 4*time.Hour))
+}
+
+// TestSilenceDoesNotSupersede checks that a drill or a copy does not replace a cluster that has stopped or is idle.
+func TestSilenceDoesNotSupersede(t *testing.T) {
+	for name, prepare := range map[string]func(*backup.WriterConfig){
+		"drill on other addresses": func(c *backup.WriterConfig) { c.Peers = []string{"http://spare:2380"} },
+		"copy of the disks":        func(c *backup.WriterConfig) { c.Generation.Reason = base.ReasonFork },
+	} {
+		f := newFixture(t, false)
+		production := f.start(1, 0, 0)
+		logs(production, 1)
+		other := backuptest.NewCluster(t, 2)
+		other.Config.Generation.Parent = 1
+		prepare(&other.Config)
+		other.Connect(f.writer()).Base()
+		_, err := f.resolve(backup.Selector{})
+		wantError(t, "Resolve after a "+name, err, production.Point().String(), other.Point().String())
+	}
+}
+
+// TestLateFork checks that the abandoned history is not taken for the time between a rollback and its discovery.
+func TestLateFork(t *testing.T) {
+	f := newFixture(t, false)
+	logs(f.start(1, 0, 0), 2)
+	fork := backuptest.NewCluster(t, 2)
+	fork.Now = fork.Now.Add(time.Hour)
+	fork.Write(8)
+	fork.Config.Generation = base.Generation{ID: 2, Parent: 1, Reason: base.ReasonFork, Began: fork.Now}
+	fork.Connect(f.writer()).Base()
+	for _, s := range []backup.Selector{{Time: backuptest.Start.Add(time.Minute)}, {Revision: 6}} {
+		_, err := f.resolve(s)
+		wantError(t, "Resolve", err, "2 generations qualify")
+	}
+}
+
+// TestUndatedChanges checks that a time is not resolved if it is unknown which changes preceded it, and that a long
+// pause without writes is no such case.
+func TestUndatedChanges(t *testing.T) {
+	f := newFixture(t, false)
+	c := f.start(1, 0, 0)
+	c.Now = c.Now.Add(time.Hour)
+	logs(c, 1)
+	if res, err := f.resolve(backup.Selector{Time: c.Now.Add(-time.Minute)}); err != nil || res.Revision != 1 {
+		t.Errorf("a time during a pause resolves to %v, %v; want revision 1", res.Point, err)
+	}
+	before := c.Point()
+	c.Write(3)
+	c.Now = c.Now.Add(time.Hour)
+	c.ForgetTimes()
+	c.Log()
+	_, err := f.resolve(backup.Selector{Time: c.Now.Add(-time.Minute)})
+	wantError(t, "Resolve", err, before.String(), c.Point().String())
 }
 
 // TestForgedSuccessor checks that a generation in plaintext cannot replace an encrypted one, whether or not the
@@ -122,7 +174,8 @@ func TestParseSelector(t *testing.T) {
 
 func TestPrintedTimesAreAccepted(t *testing.T) {
 	want := backuptest.Start.Add(1234 * time.Millisecond)
-	for _, text := range []string{backup.FormatTime(want), "2026-12-01 02:00:01.234 UTC", "2026-12-01T03:00:01.234+01:00"} {
+	texts := []string{backup.FormatTime(want), "2026-12-01 02:00:01.234 UTC", "2026-12-01T03:00:01.234+01:00"}
+	for _, text := range texts {
 		if got, err := backup.ParseTime(text); !got.Equal(want) || err != nil {
 			t.Errorf("ParseTime(%q) = %v, %v; want %v", text, got, err, want)
 		}

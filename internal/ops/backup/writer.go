@@ -19,6 +19,8 @@ const HeartbeatInterval = time.Minute
 type Description struct {
 	base.Generation
 	Cluster string `json:"cluster"` // the cluster ID, in hexadecimal
+	// Peers are the peer URLs of the members when the generation was added to the repository.
+	Peers []string `json:"peers,omitempty"`
 	// Found records how far the other generations had got when this one was added to the repository.
 	Found map[base.GenerationID]Progress `json:"found,omitempty"`
 }
@@ -38,7 +40,8 @@ type Heartbeat struct {
 	Current Millis   `json:"current"`
 	// LogSince is the position from which log files should cover every change. It is zero if there are none.
 	LogSince Position `json:"log_since,omitzero"`
-	Bases    []string `json:"bases"` // the directories of the bases, without their parent
+	Bases    []string `json:"bases"`           // the directories of the bases, without their parent
+	Peers    []string `json:"peers,omitempty"` // the members' peer URLs when the writer took over
 	// Expired means that a later generation has applied its retention policy to this one. Only bases remain.
 	Expired bool `json:"expired,omitempty"`
 }
@@ -64,6 +67,7 @@ type WriterConfig struct {
 	Generation base.Generation
 	Cluster    base.ClusterID
 	Member     base.MemberID
+	Peers      []string // the peer URLs of all members
 	Retention  Retention
 }
 
@@ -114,7 +118,7 @@ func (r *Repository) NewWriter(ctx context.Context, cfg WriterConfig) (*Writer, 
 		w.heartbeat.Bases, w.heartbeat.Expired = slices.Clone(g.Heartbeat.Bases), false
 		w.logBegun = g.Heartbeat.LogSince.Index != 0
 	}
-	w.heartbeat.LogSince = g.logSince()
+	w.heartbeat.LogSince, w.heartbeat.Peers = g.logSince(), cfg.Peers
 	for _, b := range g.Bases {
 		if g.Heartbeat == nil || b.Position.Index >= g.Heartbeat.Tip.Index {
 			w.heartbeat.addBase(b)
@@ -129,7 +133,10 @@ func (r *Repository) describe(ctx context.Context, cfg WriterConfig) error {
 	if err != nil {
 		return err
 	}
-	d := Description{Generation: cfg.Generation, Cluster: cfg.Cluster.String(), Found: map[base.GenerationID]Progress{}}
+	d := Description{
+		Generation: cfg.Generation, Cluster: cfg.Cluster.String(), Peers: cfg.Peers,
+		Found: map[base.GenerationID]Progress{},
+	}
 	for _, other := range c.Generations {
 		if other.ID != d.ID && other.Description != nil {
 			d.Found[other.ID] = other.progress()

@@ -79,6 +79,7 @@ func NewCluster(t testing.TB, id base.GenerationID) *Cluster {
 	return &Cluster{
 		Config: backup.WriterConfig{
 			Generation: base.Generation{ID: id, Began: Start, Reason: base.ReasonBootstrap}, Cluster: 0xabc, Member: 1,
+			Peers:     []string{"http://localhost:2380"},
 			Retention: backup.Retention{Period: 7 * 24 * time.Hour, Interval: 24 * time.Hour},
 		},
 		Now: Start, ValueBytes: 50,
@@ -96,6 +97,9 @@ func (c *Cluster) Connect(r *backup.Repository) *Cluster {
 	c.Writer = w
 	return c
 }
+
+// ForgetTimes drops the times of the revisions that have not been saved, as a restart does.
+func (c *Cluster) ForgetTimes() { c.marks = nil }
 
 // Revision returns the current revision.
 func (c *Cluster) Revision() int64 { return int64(len(c.records)) - 1 }
@@ -119,8 +123,9 @@ func (c *Cluster) Write(n int) {
 		}
 		c.records = append(c.records, txn)
 		c.index++
+		before := backup.MillisOf(c.Now)
 		c.Now = c.Now.Add(time.Second)
-		c.marks = append(c.marks, backup.Mark{Revision: revision, Time: backup.MillisOf(c.Now)})
+		c.marks = append(c.marks, backup.Mark{Revision: revision, Time: backup.MillisOf(c.Now), After: before})
 	}
 }
 

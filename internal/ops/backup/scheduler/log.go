@@ -51,12 +51,12 @@ type snapshot struct {
 
 // capture returns the current state. The caller releases its view.
 func (m *Manager) capture(ctx context.Context) (*snapshot, error) {
-	marks := m.marks.list()
 	ck, v, err := m.Server.Capture(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &snapshot{ck, v, marks, m.Clock.Now()}, nil
+	m.noteRevision()
+	return &snapshot{ck, v, m.marks.list(), m.Clock.Now()}, nil
 }
 
 // position returns the position of a snapshot, given the digest of its keys.

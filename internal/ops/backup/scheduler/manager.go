@@ -326,8 +326,14 @@ func (m *Manager) revision() int64 {
 
 // noteRevision dates the current revision. The clock is read second, so the mark has no later write.
 func (m *Manager) noteRevision() {
+	upToDate := false
+	select {
+	case <-m.Server.Ready():
+		upToDate = m.Server.HasLeader()
+	default:
+	}
 	revision := m.revision()
-	m.marks.note(revision, m.Clock.Now())
+	m.marks.note(revision, m.Clock.Now(), upToDate)
 }
 
 // elapsed reports whether d has passed since an earlier reading of the clock, or that reading is zero. It allows for

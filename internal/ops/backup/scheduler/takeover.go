@@ -83,7 +83,7 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 		return nil, errNoGeneration
 	}
 	writer, g, err := m.repo.NewWriter(ctx, backup.WriterConfig{
-		Generation: generation, Cluster: m.ClusterID, Member: m.MemberID, Retention: m.Retention,
+		Generation: generation, Cluster: m.ClusterID, Member: m.MemberID, Peers: m.peerURLs(), Retention: m.Retention,
 	})
 	if m.counted("list", err) != nil {
 		return nil, err
@@ -138,6 +138,15 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 		zap.Stringer("generation", g.ID), zap.Int64("saved-revision", last.End.Revision),
 		zap.Bool("continues-log", d.linked))
 	return nil, nil
+}
+
+// peerURLs returns the peer URLs of all members.
+func (m *Manager) peerURLs() []string {
+	var urls []string
+	for _, member := range m.Server.Machine().Members.All() {
+		urls = append(urls, member.PeerURLs...)
+	}
+	return urls
 }
 
 // judge decides whether a position is in the history that led to s. The digests are those of that history.
