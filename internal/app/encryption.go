@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -30,6 +31,46 @@ func (rc *recoverer) openKeyring(ctx context.Context, r *recovered) error {
 		DataDirs: []string{rc.cfg.DataDir, r.walDir}, Logger: rc.logger, AskForTime: rc.askForTime,
 	})
 	return err
+}
+
+// checkKeyringNotLost fails if the logs are encrypted but the keyring and all its copies are gone. Without this check,
+// openKeyring would take the directory for a plaintext one and create a new keyring. Files that cannot be read are
+// left for the later steps of startup to report.
+func (rc *recoverer) checkKeyringNotLost(r *recovered) error {
+	if rc.cfg.Encryption.Key == "" {
+		return nil
+	}
+	entries, err := keyring.Describe(rc.fs, r.memberDir)
+	if err != nil || len(entries) > 0 {
+		return nil
+	}
+	encrypted := ""
+	if uses, _ := wal.KeyUses(rc.fs, r.walDir); usesDataKey(uses) {
+		encrypted = r.walDir
+	}
+	names, _ := rc.fs.List(r.memberDir)
+	for _, name := range names {
+		if !revlog.IsDirName(name) {
+			continue
+		}
+		dir := path.Join(r.memberDir, name)
+		if uses, _ := revlog.KeyUses(rc.fs, dir); usesDataKey(uses) {
+			encrypted = dir
+		}
+	}
+	if encrypted == "" {
+		return nil
+	}
+	return fmt.Errorf("the files in %s are encrypted, but %s is missing and no checkpoint has a copy of it; "+
+		"bring back the keyring and the checkpoints; if they are gone, remove this member from the cluster and add it "+
+		"again with an empty data directory, or restore from a backup if it is the only one",
+		encrypted, path.Join(r.memberDir, keyring.FileName))
+}
+
+// usesDataKey reports whether a result of KeyUses includes a key other than 0, which stands for plaintext.
+func usesDataKey[Use any](uses map[uint32]Use) bool {
+	_, plaintext := uses[0]
+	return len(uses) > 1 || len(uses) == 1 && !plaintext
 }
 
 // isEmpty reports whether the member has no data yet.

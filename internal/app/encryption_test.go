@@ -331,6 +331,21 @@ func TestStartErrors(t *testing.T) {
 			do:     func(disk *memfs.Mem) { exchange(disk, member+"/wal", ".wal") },
 		},
 		{
+			name:   "no keyring and no checkpoint",
+			source: "env:A",
+			want:   "keyring is missing and no checkpoint has a copy",
+			do: func(disk *memfs.Mem) {
+				must(t, disk.Remove(member+"/keyring"))
+				names, err := disk.List(member + "/snap")
+				must(t, err)
+				for _, name := range names {
+					if path.Ext(name) == ".ckpt" {
+						must(t, disk.Remove(member+"/snap/"+name))
+					}
+				}
+			},
+		},
+		{
 			name:   "bit in keyring",
 			source: "env:A",
 			want:   "move the keyring away",

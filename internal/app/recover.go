@@ -173,6 +173,9 @@ func (rc *recoverer) recover(ctx context.Context, r *recovered) error {
 		}
 	}
 	if r.ring == nil { // already open after an adoption
+		if err := rc.checkKeyringNotLost(r); err != nil {
+			return err
+		}
 		if err := rc.openKeyring(ctx, r); err != nil {
 			return err
 		}
