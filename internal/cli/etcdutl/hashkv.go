@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"math/bits"
 	"path"
 
 	"github.com/spf13/cobra"
@@ -250,11 +249,4 @@ func (h history) keep(rev int64) (ordinals, error) {
 		kept[at/64] |= 1 << (at % 64)
 	}
 	return kept, nil
-}
-
-func (o ordinals) len() (n int) {
-	for _, word := range o {
-		n += bits.OnesCount64(word)
-	}
-	return n
 }

@@ -52,7 +52,9 @@ type backupCollector struct {
 
 // Describe implements prometheus.Collector.
 func (c *backupCollector) Describe(to chan<- *prometheus.Desc) {
-	descs := []*prometheus.Desc{c.success, c.verified, c.revision, c.failures, c.took, c.bytes, c.pinned, c.gaps, c.damaged}
+	descs := []*prometheus.Desc{
+		c.success, c.verified, c.revision, c.failures, c.took, c.bytes, c.pinned, c.gaps, c.damaged,
+	}
 	for _, d := range descs {
 		to <- d
 	}
