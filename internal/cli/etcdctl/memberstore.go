@@ -208,8 +208,11 @@ func (s *memberStore) Get(ctx context.Context, name string) (io.ReadCloser, erro
 
 func storeError(err error) error {
 	s := status.Convert(err)
-	if s.Code() == codes.NotFound {
+	switch s.Code() {
+	case codes.NotFound:
 		return fs.ErrNotExist
+	case codes.DataLoss:
+		return vfs.ErrNotRegular
 	}
 	return fmt.Errorf("the member cannot read the backups: %s", safetext.Escape(s.Message()))
 }

@@ -16,9 +16,10 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// dirStore keeps objects as files of a directory.
+// dirStore keeps objects as files of a directory. It follows no symbolic link below that directory. Links and
+// special files are listed, but Get rejects them.
 type dirStore struct {
-	fs    vfs.FS
+	fs    vfs.FS // confined to root
 	root  string
 	clock clock.Clock
 	turn  chan struct{} // holds a token during a call to fs; see the limited function
@@ -28,7 +29,8 @@ func newDirStore(u *url.URL, o Outside) (Store, error) {
 	if u.Host != "" || !path.IsAbs(u.Path) || u.RawQuery != "" {
 		return nil, errors.New("backup URL: a directory is file:///PATH, without options")
 	}
-	return &dirStore{o.FS, path.Clean(u.Path), o.Clock, make(chan struct{}, 1)}, nil
+	root := path.Clean(u.Path)
+	return &dirStore{vfs.Confine(o.FS, root), root, o.Clock, make(chan struct{}, 1)}, nil
 }
 
 func (s *dirStore) String() string { return "file://" + s.root }
@@ -69,7 +71,11 @@ func (s *dirStore) Put(ctx context.Context, name string, r io.Reader) (int64, er
 		if err := vfs.SyncParents(s.fs, path.Dir(name)); err != nil {
 			return nil, err
 		}
-		return s.fs.Create(name + unfinished)
+		f, err := s.fs.Create(name + unfinished)
+		if errors.Is(err, vfs.ErrNotRegular) && s.fs.Remove(name+unfinished) == nil {
+			return s.fs.Create(name + unfinished)
+		}
+		return f, err
 	})
 	if err != nil {
 		return 0, s.failed("write", err)
@@ -119,7 +125,7 @@ func (s *dirStore) List(ctx context.Context, prefix string) ([]Object, error) {
 	return limited(ctx, s, func() ([]Object, error) { return s.list(prefix) })
 }
 
-// maxDepth is the number of nested directories that a listing enters. It ends loops of symbolic links.
+// maxDepth is the number of nested directories that a listing enters. No backup has deeper ones.
 const maxDepth = 3
 
 func (s *dirStore) list(prefix string) ([]Object, error) {

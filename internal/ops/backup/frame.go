@@ -217,7 +217,10 @@ func (r *frameReader) readJSON(kind byte, v any) error {
 	if r.kind != kind {
 		return fmt.Errorf("it has a frame of kind %q where %q belongs", r.kind, kind)
 	}
-	return json.Unmarshal(r.data, v)
+	if err := json.Unmarshal(r.data, v); err != nil {
+		return err
+	}
+	return checkRevisions(v)
 }
 
 // end checks that the current frame is the end of the object.

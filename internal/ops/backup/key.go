@@ -11,6 +11,7 @@ import (
 
 	"filippo.io/age"
 
+	"keelson/internal/base/safetext"
 	"keelson/internal/base/vfs"
 )
 
@@ -100,6 +101,9 @@ func ReadRestoreKey(fsys vfs.FS, name string) (*Key, error) {
 
 func readKey(fsys vfs.FS, name string) (*Key, error) {
 	text, err := vfs.ReadFile(fsys, name, maxKeyFileBytes)
+	if err != nil && safetext.HideSecrets(name) != name {
+		return nil, errors.New("a key was given in place of a file name; give the name of the key file instead")
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -113,10 +112,11 @@ func writeItem(w *bufio.Writer, it item) error {
 	return err
 }
 
-// readItems passes each item to the yield function. The data is valid until that function returns.
+// readItems passes each item to the yield function. The data of a record is valid until that function
+// returns, but the function may keep the data of the stores.
 func readItems(in io.Reader, yield func(item) error) error {
 	r := bufio.NewReaderSize(in, 32<<10)
-	var data bytes.Buffer
+	var data []byte
 	for {
 		kind, err := r.ReadByte()
 		if err == io.EOF {
@@ -132,16 +132,33 @@ func readItems(in io.Reader, yield func(item) error) error {
 		if numbers[2] > maxItemBytes {
 			return fmt.Errorf("it has an item of %d bytes, which exceeds the limit of %d", numbers[2], maxItemBytes)
 		}
-		// The buffer grows as the bytes arrive, so a false length allocates nothing.
-		data.Reset()
-		if _, err := io.CopyN(&data, r, int64(numbers[2])); err != nil {
+		data, err = readData(r, data, int(numbers[2]))
+		if err != nil {
 			return truncatedAtEOF(err)
 		}
 		rev := base.Revision{Main: int64(numbers[0]), Sub: int64(numbers[1])}
-		if err := yield(item{kind, rev, data.Bytes()}); err != nil {
+		if err := yield(item{kind, rev, data}); err != nil {
 			return err
 		}
+		if kind == itemStores {
+			data = nil
+		}
 	}
+}
+
+// readData reads n bytes, and reuses buf if it is large enough. Otherwise it allocates once, because growing in
+// steps would take several times the size. It does so only after the first bytes have arrived, so that a false
+// length at the end of a short payload costs nothing.
+func readData(r *bufio.Reader, buf []byte, n int) ([]byte, error) {
+	if n > cap(buf) {
+		if _, err := r.Peek(min(n, r.Size())); err != nil {
+			return nil, err
+		}
+		// The spare room keeps a series of slowly growing items from allocating each time.
+		buf = make([]byte, n, n+min(n/4, 16<<20))
+	}
+	_, err := io.ReadFull(r, buf[:n])
+	return buf[:n], err
 }
 
 // ErrIncomplete means that some records of a segment are missing, usually because a compaction has removed them.

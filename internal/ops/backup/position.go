@@ -23,6 +23,38 @@ type Position struct {
 	Entry EntryID `json:"entry,omitzero"`
 }
 
+// maxRevision is the highest revision that a file may mention. No cluster gets near it, and it leaves room for a
+// restore to start at a higher revision without an overflow.
+const maxRevision = 1 << 62
+
+// checkRevisions rejects a decoded header or segment that mentions a revision above maxRevision.
+func checkRevisions(header any) error {
+	var highest int64
+	var positions []Position
+	switch h := header.(type) {
+	case *Description:
+		highest = h.BranchRevision
+	case *Heartbeat:
+		positions = []Position{h.Tip, h.LogSince}
+	case *Manifest:
+		positions = []Position{h.Position}
+	case *Log:
+		positions = []Position{h.From, h.To}
+	case *Segment:
+		positions = []Position{h.From, h.To}
+		for _, m := range h.Marks {
+			highest = max(highest, m.Revision)
+		}
+	}
+	for _, p := range positions {
+		highest = max(highest, p.Revision, p.CompactRevision)
+	}
+	if highest > maxRevision {
+		return fmt.Errorf("it mentions revision %d, which exceeds the limit of %d", highest, int64(maxRevision))
+	}
+	return nil
+}
+
 // EntryID identifies a raft entry across copies of a cluster. Copies reuse indexes and terms, but not request IDs.
 type EntryID struct {
 	Index   base.Index `json:"index"`

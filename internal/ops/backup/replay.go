@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"path"
-	"slices"
 
 	"keelson/internal/base"
 	"keelson/internal/base/vfs"
@@ -160,7 +159,7 @@ func (r *Repository) readPayload(
 }
 
 func decodeStores(b []byte) (*etcddb.Content, error) {
-	ck, err := checkpoint.Decode(slices.Clone(b))
+	ck, err := checkpoint.Decode(b)
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/safetext"
+	"keelson/internal/base/vfs"
 )
 
 // Repository gives access to the backups in a Store. It is safe for concurrent use.
@@ -47,7 +48,10 @@ func (e *DamagedError) Error() string {
 
 func (e *DamagedError) Unwrap() error { return e.Err }
 
-var errMissing = errors.New("it is missing")
+var (
+	errMissing    = errors.New("it is missing")
+	errNotRegular = errors.New("it is not a regular file, or its path contains a symbolic link")
+)
 
 // callerError marks an error that is not the fault of the object being read, such as a full local disk.
 type callerError struct{ error }
@@ -60,6 +64,9 @@ func (r *Repository) fetch(ctx context.Context, name string, read func(io.Reader
 	object, err := r.store.Get(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return &DamagedError{name, errMissing}
+	}
+	if errors.Is(err, vfs.ErrNotRegular) {
+		return &DamagedError{name, errNotRegular}
 	}
 	if err != nil {
 		return err

@@ -14,7 +14,7 @@ import (
 // Store is an object store with slash-separated names. It is safe for concurrent use.
 //
 // The error for a missing object wraps fs.ErrNotExist. The error for a missing permission is a
-// *PermissionError.
+// *PermissionError. The error for an entry that is not an object, such as a symbolic link, wraps vfs.ErrNotRegular.
 type Store interface {
 	// Put stores everything that r returns, and returns the length. It creates or replaces the
 	// object only if the error is nil.

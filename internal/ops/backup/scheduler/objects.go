@@ -12,6 +12,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/vfs"
 	"keelson/internal/ops/backup"
 )
 
@@ -108,6 +109,9 @@ func (m *Manager) BackupRead(
 	object, err := m.Store.Get(ctx, r.Name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return errs.New(errs.NotFound, "the backup repository has no such object")
+	}
+	if errors.Is(err, vfs.ErrNotRegular) {
+		return errs.New(errs.DataLoss, "that entry in the backup repository is not a regular file")
 	}
 	if err != nil {
 		return storeError(err)
