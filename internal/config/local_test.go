@@ -52,3 +52,10 @@ func TestHideSecrets(t *testing.T) {
 		t.Errorf("HideSecrets = %q, want %q and the input unchanged", got, want)
 	}
 }
+
+func TestHideSplitBackupKey(t *testing.T) {
+	got := strings.Join(HideSecrets([]string{"--backup-key", "#", "keelson-signing-key:", "seed", "age1"}), " ")
+	if want := "--backup-key *** keelson-signing-key: *** age1"; got != want {
+		t.Errorf("HideSecrets = %q, want %q", got, want)
+	}
+}

@@ -179,6 +179,10 @@ func HideSecrets(args []string) []string {
 	previous := "" // the name of the previous argument, if that is a flag without "="
 	for i, arg := range args {
 		shown[i] = shownValue(previous, arg)
+		// The shell splits an unquoted backup key file into words, which separates the key from its label.
+		if i > 0 && strings.HasSuffix(args[i-1], "keelson-signing-key:") {
+			shown[i] = hidden
+		}
 		previous = ""
 		name, value, joined := strings.Cut(arg, "=")
 		switch {
