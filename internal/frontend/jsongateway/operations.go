@@ -17,7 +17,7 @@ func registerOperations(mux *runtime.ServeMux, conn grpc.ClientConnInterface) er
 		m := methods.Get(i)
 		t := &route{
 			path: "/keelson/v1/" + string(m.Name()), method: "/" + string(service.FullName()) + "/" + string(m.Name()),
-			request: m.Input(), response: m.Output(), conn: conn, mux: mux,
+			request: m.Input(), response: m.Output(), stream: m.IsStreamingServer(), conn: conn, mux: mux,
 		}
 		if err := mux.HandlePath(http.MethodPost, t.path, t.serve); err != nil {
 			return err
