@@ -1,9 +1,12 @@
 package app
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	"keelson/internal/base"
+	"keelson/internal/config"
 	"keelson/internal/state/membership"
 )
 
@@ -33,5 +36,26 @@ func TestOnDuty(t *testing.T) {
 				t.Errorf("%s: isOnDuty(%d) = %v, want true only for member %v", c.name, own, got, c.want)
 			}
 		}
+	}
+}
+
+// TestRestoreCommand checks that the command reaches the same store and directories, and reveals no secrets.
+func TestRestoreCommand(t *testing.T) {
+	cfg := &config.Config{Name: "m1", DataDir: "/it's here", WALDir: "/wal"}
+	cfg.Backup.URL = "s3://b/prod?region=r&endpoint=https://user:secret@host:9000&sse=aws:kms&sse-key-id=secret"
+	cfg.Backup.Key, cfg.Encryption.Key = "secret", "file:secret"
+	want := `etcdutl backup restore 's3://b/prod?endpoint=https://host:9000&region=r' latest --name m1 ` +
+		`--data-dir '/it'\''s here' --wal-dir /wal --encryption-key SAME-AS-THIS-MEMBER --identity RESTORE-KEY`
+	if got := restoreCommand(cfg); got != want {
+		t.Errorf("restoreCommand = %s, want %s", got, want)
+	}
+}
+
+// TestWaitingReasonHeader checks that a waiting member gives its reason in the header that etcdctl reads.
+func TestWaitingReasonHeader(t *testing.T) {
+	w := httptest.NewRecorder()
+	startingPage(func() string { return "the reason" })(w, httptest.NewRequest(http.MethodGet, "/readyz", nil))
+	if got := w.Header().Get(config.StorageProblemHeader); got != "the reason" {
+		t.Errorf("the header is %q, want the reason", got)
 	}
 }

@@ -3,7 +3,10 @@ package app
 import (
 	"context"
 	"fmt"
+	"net/url"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -103,14 +106,58 @@ func (rc *recoverer) backupWaitReason(err error) string {
 	if err != nil {
 		found = fmt.Sprintf("%s may hold backups and cannot be read (%v)", rc.backups, err)
 	}
-	command := fmt.Sprintf("etcdutl backup restore %s latest --name %s --data-dir %s",
-		rc.backups, rc.cfg.Name, rc.cfg.DataDir)
-	if rc.cfg.Backup.Key != "" {
-		command += " --identity RESTORE-KEY"
-	}
+	command := restoreCommand(rc.cfg)
 	return fmt.Sprintf("this member has no data, but %s. To get the data back, run `%s` "+
 		"for only one member; it prints the commands for the others. "+
 		"If this really is a new cluster, start it with another --backup-url, or with none for now", found, command)
+}
+
+// restoreCommand returns the shell command that restores a member's data directory. Anyone may read it in /readyz,
+// so it has placeholders for the keys.
+func restoreCommand(cfg *config.Config) string {
+	command := fmt.Sprintf("etcdutl backup restore %s latest --name %s --data-dir %s",
+		shellWord(restoreURL(cfg.Backup.URL)), shellWord(cfg.Name), shellWord(cfg.DataDir))
+	if cfg.WALDir != "" {
+		command += " --wal-dir " + shellWord(cfg.WALDir)
+	}
+	if cfg.Encryption.Key != "" {
+		command += " --encryption-key SAME-AS-THIS-MEMBER"
+	}
+	if cfg.Backup.Key != "" {
+		command += " --identity RESTORE-KEY"
+	}
+	return command
+}
+
+// restoreURL returns a backup URL with only the options that a reader needs, and without credentials.
+func restoreURL(address string) string {
+	u, err := url.Parse(address)
+	if err != nil {
+		return "URL"
+	}
+	options := u.Query()
+	if endpoint, err := url.Parse(options.Get("endpoint")); err == nil && endpoint.Host != "" {
+		options.Set("endpoint", endpoint.Scheme+"://"+endpoint.Host)
+	}
+	readable := strings.NewReplacer("%3A", ":", "%2F", "/")
+	var query []string
+	for _, name := range []string{"endpoint", "region", "path-style", "ca-file"} {
+		if options.Has(name) {
+			query = append(query, name+"="+readable.Replace(url.QueryEscape(options.Get(name))))
+		}
+	}
+	u.User, u.Fragment, u.RawQuery = nil, "", strings.Join(query, "&")
+	return u.String()
+}
+
+var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// shellWord quotes a word for a POSIX shell, if that is necessary.
+func shellWord(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
 func (rc *recoverer) storedGenerations(ctx context.Context) ([]base.GenerationID, error) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"keelson/internal/base/safetext"
 	"keelson/internal/config"
 	"keelson/internal/consensus/peerapi"
 	"keelson/internal/frontend/httpserver"
@@ -124,7 +125,10 @@ func startingPage(waiting func() string) http.HandlerFunc {
 			_, _ = w.Write([]byte("ok\n")) // fails only if the client is gone
 			return
 		}
-		http.Error(w, cmp.Or(waiting(), "this member is being repaired"), http.StatusServiceUnavailable)
+		reason := cmp.Or(waiting(), "this member is being repaired")
+		// etcdctl shows this header when its connection is rejected.
+		w.Header().Set(config.StorageProblemHeader, safetext.Escape(reason))
+		http.Error(w, reason, http.StatusServiceUnavailable)
 	}
 }
 

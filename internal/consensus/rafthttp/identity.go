@@ -124,7 +124,8 @@ func (t *Transport) sameHistory(w http.ResponseWriter, r *http.Request) bool {
 const hintGenerations = "members of different generations never mix, and no data was changed; " +
 	"to keep the other members' data, remove this member from their cluster and add it again " +
 	"with an empty data directory; to keep this member's data, stop the others and run `etcdutl recover` here; " +
-	"after a restore, restore all members from the same file"
+	"after a restore, restore all members from the same file, " +
+	"or with the commands that the first `etcdutl backup restore` printed"
 
 // Fence returns a handler that rejects requests from members of another generation or origin, and passes all
 // other requests to next. The paths of Handler make this check themselves, after they have checked the cluster ID.
