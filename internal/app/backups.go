@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
 	"slices"
 
 	"github.com/robfig/cron/v3"
+	"go.uber.org/zap"
 
 	"keelson/internal/base"
 	"keelson/internal/config"
@@ -15,6 +17,7 @@ import (
 	"keelson/internal/ops/backup/scheduler"
 	"keelson/internal/state/membership"
 	"keelson/internal/state/transfer"
+	"keelson/internal/storage/datadir"
 )
 
 // backupConfig returns the part of the scheduler's configuration that the flags describe. It does not connect.
@@ -58,6 +61,14 @@ func (m *Member) newBackups(c scheduler.Config) *scheduler.Manager {
 	c.OnDuty, c.Server, c.RaftLog = m.makesBackups, m.Server, m.r.wal
 	if c.Store != nil && c.LogInterval > 0 {
 		m.Server.Space.ResumeHistory(m.r.history)
+	}
+	if c.Store != nil {
+		name := path.Join(datadir.Of(m.cfg.DataDir, m.cfg.WALDir).Member, "backed-up")
+		var err error
+		c.Receipt, err = scheduler.OpenReceipt(m.out.FS, name, m.cfg.Backup.URL)
+		if err != nil {
+			c.Logger.Warn("cannot read whether this member has seen backups; assuming that it has not", zap.Error(err))
+		}
 	}
 	return scheduler.New(c)
 }

@@ -183,7 +183,7 @@ func TestWrongDataStartsNoChain(t *testing.T) {
 		s.c.must("the new leader", func() bool { return victim.Backups.OnDuty() })
 		must(t, b.disk.RemoveAll("/backups/"+victim.Server.Generation().ID.String()))
 		b.set(false)
-		_, err := victim.Backups.BackupNow(operator.context(t.Context()), &keelsonv1.BackupNowRequest{Wait: true})
+		_, err := victim.Backups.BackupNow(operator.context(t.Context()), &keelsonv1.BackupNowRequest{AcceptLoss: true})
 		if err == nil || !strings.Contains(err.Error(), "differs") {
 			t.Errorf("BackupNow on the diverged member: got %v, want an error about its data", err)
 		}

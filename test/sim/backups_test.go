@@ -384,6 +384,7 @@ func TestOtherDisk(t *testing.T) {
 			return strings.Contains(s.backupStatus().Error, "does not exist")
 		})
 		must(t, b.disk.MkdirAll("/backups"))
+		s.acceptLoss()
 		s.saved(b, s.put("k"))
 		must(t, b.disk.RemoveAll("/backups"))
 		must(t, b.disk.Rename("/away", "/backups"))

@@ -1419,7 +1419,10 @@ func (x *BackupGap) GetToUnixMs() int64 {
 type BackupNowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// wait makes the call return only when the backup has finished.
-	Wait          bool `protobuf:"varint,1,opt,name=wait,proto3" json:"wait,omitempty"`
+	Wait bool `protobuf:"varint,1,opt,name=wait,proto3" json:"wait,omitempty"`
+	// accept_loss gives up the backups that are missing from the repository, so that they no longer count as a problem.
+	// It implies wait.
+	AcceptLoss    bool `protobuf:"varint,2,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1457,6 +1460,13 @@ func (*BackupNowRequest) Descriptor() ([]byte, []int) {
 func (x *BackupNowRequest) GetWait() bool {
 	if x != nil {
 		return x.Wait
+	}
+	return false
+}
+
+func (x *BackupNowRequest) GetAcceptLoss() bool {
+	if x != nil {
+		return x.AcceptLoss
 	}
 	return false
 }
@@ -3762,9 +3772,11 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\ffrom_unix_ms\x18\x01 \x01(\x03R\n" +
 	"fromUnixMs\x12\x1c\n" +
 	"\n" +
-	"to_unix_ms\x18\x02 \x01(\x03R\btoUnixMs\"&\n" +
+	"to_unix_ms\x18\x02 \x01(\x03R\btoUnixMs\"G\n" +
 	"\x10BackupNowRequest\x12\x12\n" +
-	"\x04wait\x18\x01 \x01(\bR\x04wait\"b\n" +
+	"\x04wait\x18\x01 \x01(\bR\x04wait\x12\x1f\n" +
+	"\vaccept_loss\x18\x02 \x01(\bR\n" +
+	"acceptLoss\"b\n" +
 	"\x11BackupNowResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x14\n" +

@@ -35,11 +35,13 @@ func (c *ctl) backupCommand() *cobra.Command {
 			return backupVerdict(found.status)
 		},
 	)
-	var wait bool
+	var wait, acceptLoss bool
 	now := c.command("now", "Starts a full backup", func(cmd *cobra.Command, _ []string) error {
-		return c.backupNow(cmd, wait)
+		return c.backupNow(cmd, wait || acceptLoss, acceptLoss)
 	})
 	now.Flags().BoolVar(&wait, "wait", false, "wait for the backup to finish")
+	now.Flags().BoolVar(&acceptLoss, "accept-loss", false,
+		"give up the backups that are missing from the repository, and continue without them; implies --wait")
 	var cluster bool
 	check := c.command("check", "Checks access to the backup repository and reads all of its files",
 		func(cmd *cobra.Command, _ []string) error { return c.backupCheck(cmd, &cluster) })
@@ -163,7 +165,7 @@ func (c *ctl) findBackups(cmd *cobra.Command) (found *backups, err error) {
 	return found, nil
 }
 
-func (c *ctl) backupNow(cmd *cobra.Command, wait bool) error {
+func (c *ctl) backupNow(cmd *cobra.Command, wait, acceptLoss bool) error {
 	found, err := c.findBackups(cmd)
 	if err != nil {
 		return err
@@ -180,7 +182,7 @@ func (c *ctl) backupNow(cmd *cobra.Command, wait bool) error {
 		ctx = limited
 	}
 	operations := keelsonv1.NewOperationsClient(client.ActiveConnection())
-	r, err := operations.BackupNow(ctx, &keelsonv1.BackupNowRequest{Wait: wait})
+	r, err := operations.BackupNow(ctx, &keelsonv1.BackupNowRequest{Wait: wait, AcceptLoss: acceptLoss})
 	if err != nil {
 		return statusError{status.Convert(err)}
 	}

@@ -113,7 +113,7 @@ func (w *Writer) writeBase(ctx context.Context, info BaseInfo, write func(io.Wri
 	if err := w.repo.putHeader(ctx, manifest, b.Manifest); err != nil {
 		return nil, err
 	}
-	w.advance(b.Position)
+	w.advance(b.Position, manifest)
 	// The base exists whether or not this heartbeat is stored, and the next heartbeat will list it.
 	_ = w.updateHeartbeat(ctx, func(h *Heartbeat) { h.addBase(b) })
 	return b, nil

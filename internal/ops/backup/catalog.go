@@ -309,6 +309,15 @@ func joinSome(all []error) error {
 	return errors.Join(all...)
 }
 
+// Absent reports whether the repository has neither a description nor a usable base of the generation. Other files
+// do not count, because an upload that was under way when a disk was unmounted can leave one in the mount point.
+func (g *Generation) Absent() bool {
+	damaged := slices.ContainsFunc(g.Problems, func(p Problem) bool {
+		return p.Name == path.Join(g.ID.String(), descriptionName) && p.Err != errMissing
+	})
+	return g.Description == nil && !damaged && len(g.Bases) == 0
+}
+
 // NewestBase returns the complete base that was taken last, or nil if there is none.
 func (g *Generation) NewestBase() *Base {
 	if len(g.Bases) == 0 {

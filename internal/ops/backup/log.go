@@ -290,7 +290,7 @@ func (w *Writer) writeLog(ctx context.Context, s Segment, write func(*LogWriter)
 		return frames.end()
 	})
 	if err == nil {
-		w.advance(s.To)
+		w.advance(s.To, name)
 	}
 	return size, err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"path"
 	"slices"
 	"sync"
@@ -62,6 +63,10 @@ func (h *Heartbeat) addBase(b *Base) {
 // emptied or a different disk is mounted. The caller needs a new Writer.
 var ErrGone = errors.New("the backups of this generation have disappeared from the repository")
 
+// ErrRewound means that the file that the next log file would follow has disappeared, because it was deleted or the
+// repository was reset to an earlier state. The caller needs a new Writer.
+var ErrRewound = errors.New("the newest backup file has disappeared from the repository")
+
 // WriterConfig configures a Writer.
 type WriterConfig struct {
 	Generation base.Generation
@@ -69,6 +74,8 @@ type WriterConfig struct {
 	Member     base.MemberID
 	Peers      []string // the peer URLs of all members
 	Retention  Retention
+	// MustExist makes NewWriter return ErrGone instead of adding a generation that is absent.
+	MustExist bool
 }
 
 // Writer adds to one generation. WriteLog and Heartbeat may run concurrently with each other and with one call of
@@ -86,6 +93,9 @@ type Writer struct {
 
 	mu  sync.Mutex
 	tip Position
+	// end is where the next log file should start, and endFile is the log file or manifest that leads there.
+	end     Position
+	endFile string
 }
 
 // NewWriter adds a generation to the repository unless it is already there, and returns a Writer for it along with
@@ -99,6 +109,9 @@ func (r *Repository) NewWriter(ctx context.Context, cfg WriterConfig) (*Writer, 
 	if g.Unverified {
 		return nil, nil, fmt.Errorf("the backups in %s are encrypted, but this member would write plaintext; "+
 			"start it with the same --backup-key as the other members", r)
+	}
+	if cfg.MustExist && g.Absent() {
+		return nil, nil, ErrGone
 	}
 	if g.Description == nil {
 		if err := r.describe(ctx, cfg); err != nil {
@@ -117,6 +130,13 @@ func (r *Repository) NewWriter(ctx context.Context, cfg WriterConfig) (*Writer, 
 		w.heartbeat = *g.Heartbeat
 		w.heartbeat.Bases, w.heartbeat.Expired = slices.Clone(g.Heartbeat.Bases), false
 		w.logBegun = g.Heartbeat.LogSince.Index != 0
+	}
+	if last, ok := g.LastChain(); ok {
+		b, logs := g.routeTo(last.End)
+		w.end, w.endFile = last.End, path.Join(b.Name, manifestName)
+		if len(logs) > 0 {
+			w.endFile = logs[len(logs)-1].Name
+		}
 	}
 	w.heartbeat.LogSince, w.heartbeat.Peers = g.logSince(), cfg.Peers
 	for _, b := range g.Bases {
@@ -163,12 +183,33 @@ func (w *Writer) checkPresent(ctx context.Context) error {
 	return err
 }
 
-// advance records that a position has been stored.
-func (w *Writer) advance(p Position) {
+// checkLink returns ErrRewound if a log file that starts at the given position would follow a file that is missing.
+func (w *Writer) checkLink(ctx context.Context, from Position) error {
+	w.mu.Lock()
+	end, name := w.end, w.endFile
+	w.mu.Unlock()
+	if from != end {
+		return nil
+	}
+	object, err := w.repo.store.Get(ctx, name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return ErrRewound
+	}
+	if err != nil {
+		return err
+	}
+	return object.Close()
+}
+
+// advance records that a position has been stored in the named object.
+func (w *Writer) advance(p Position, name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if p.Index >= w.tip.Index {
 		w.tip = p
+	}
+	if p.Index >= w.end.Index {
+		w.end, w.endFile = p, name
 	}
 }
 
@@ -181,10 +222,36 @@ func (w *Writer) Heartbeat(ctx context.Context, current time.Time) error {
 	return w.updateHeartbeat(ctx, func(h *Heartbeat) { h.Current = MillisOf(current) })
 }
 
+// AcceptLoss stops expecting the bases that are missing and the changes before the last gap, so that they no longer
+// count as problems. It deletes nothing. The caller must have stored a base of the current state, and must not run
+// WriteBase or Expire meanwhile.
+func (w *Writer) AcceptLoss(ctx context.Context) error {
+	g, err := w.read(ctx)
+	if err != nil {
+		return err
+	}
+	last, ok := g.LastChain()
+	if !ok {
+		return ErrRewound
+	}
+	return w.updateHeartbeat(ctx, func(h *Heartbeat) {
+		h.Bases = nil
+		for _, b := range g.Bases {
+			h.addBase(b)
+		}
+		if len(g.Gaps) > 0 {
+			h.LogSince = last.Start
+		}
+	})
+}
+
 // beginLog prepares for a log file that starts at the given position. Before the first log file, it stores a
 // heartbeat, so that a reader can insist on one.
 func (w *Writer) beginLog(ctx context.Context, from Position) error {
-	if err := w.checkPresent(ctx); err != nil || w.logBegun {
+	if err := w.checkPresent(ctx); err != nil {
+		return err
+	}
+	if err := w.checkLink(ctx, from); err != nil || w.logBegun {
 		return err
 	}
 	err := w.updateHeartbeat(ctx, func(h *Heartbeat) {

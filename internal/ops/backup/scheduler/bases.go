@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/robfig/cron/v3"
@@ -24,10 +25,27 @@ type result struct {
 	err  error
 }
 
-func notifyAll(asked []chan<- result, r result) {
-	for _, c := range asked {
-		c <- r
+// request is a call of BackupNow.
+type request struct {
+	done       chan<- result
+	acceptLoss bool
+}
+
+func notifyAll(asked []request, r result) {
+	for _, one := range asked {
+		one.done <- r
 	}
+}
+
+func acceptsLoss(asked []request) bool {
+	return slices.ContainsFunc(asked, func(r request) bool { return r.acceptLoss })
+}
+
+// lossAccepted reports whether a waiting request gives up the backups that are missing.
+func (m *Manager) lossAccepted() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return acceptsLoss(m.mu.waiting)
 }
 
 func (m *Manager) baseRequested() bool {
@@ -37,7 +55,7 @@ func (m *Manager) baseRequested() bool {
 }
 
 // takeRequests returns the callers that are waiting for a base. The caller must notify them.
-func (m *Manager) takeRequests() []chan<- result {
+func (m *Manager) takeRequests() []request {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	asked := m.mu.waiting
@@ -152,20 +170,41 @@ func (d *duty) startBase(ctx context.Context, s *snapshot) error {
 		if err == nil {
 			b, err = d.writeBase(ctx, s, position, members)
 		}
+		if err == nil && acceptsLoss(asked) {
+			err = d.acceptLoss(ctx)
+		}
+		if errors.Is(err, backup.ErrGone) {
+			err = errVanished
+		}
 		if err != nil && ctx.Err() != nil {
 			// The next duty takes the base, or tells the callers that another member is on duty.
 			return func() { d.update(func() { d.mu.waiting = append(d.mu.waiting, asked...) }) }
 		}
 		return func() {
 			d.finishBase(b, keys, err)
+			if acceptsLoss(asked) || errors.Is(err, errVanished) {
+				d.inspectSoon()
+			}
 			notifyAll(asked, result{b, err})
 		}
 	})
 	return nil
 }
 
+// acceptLoss gives up the backups that are missing. It runs in a task.
+func (d *duty) acceptLoss(ctx context.Context) error {
+	if err := d.writer.AcceptLoss(ctx); err != nil {
+		return d.counted("heartbeat", err)
+	}
+	d.Logger.Warn("the operator has accepted the loss of any missing backups", zap.Stringer("repository", d.repo))
+	return nil
+}
+
 // finishBase records the result of a base. The keys are nil unless the base starts a chain.
 func (d *duty) finishBase(b *backup.Base, keys *backup.Digester, err error) {
+	if errors.Is(err, errVanished) {
+		return // The next inspection reports this, and the error must not outlast the return of the backups.
+	}
 	d.update(func() { d.mu.baseErr = err })
 	pause := d.baseRetry.note(d.Clock.Now(), err)
 	if err != nil {
@@ -178,7 +217,7 @@ func (d *duty) finishBase(b *backup.Base, keys *backup.Digester, err error) {
 	clear(d.stores[:])
 	if keys != nil {
 		d.tip, d.current = b.Position, b.Position.Time.Time()
-		d.own = known{d.generation, d.tip}
+		d.setOwn(known{d.generation, d.tip})
 	}
 	if keys != nil && d.LogInterval > 0 {
 		d.linked, d.keys, d.keysRevision = true, keys, d.tip.Revision

@@ -2,6 +2,7 @@
 //
 //	manager.go   the loop that owns the chain, and the flush at shutdown
 //	takeover.go  the proof that the repository ends in this member's history
+//	receipt.go   the member's durable record that its generation is in the repository
 //	log.go       every --backup-log-interval: the changes since the last log file
 //	bases.go     every --backup-interval: the whole state, verified; then merging and retention
 //	recheck.go   reading the stored files again
@@ -21,6 +22,8 @@
 //     and a new base follows.
 //   - A state is dated after it was captured, so it never contains a write that was sent after its time.
 //   - A member whose data is known to differ from the majority's writes nothing.
+//   - A member that has seen its generation in the repository never adds it again, unless the operator
+//     accepts the loss.
 //   - All pauses are measured on the monotonic clock.
 //
 // # Goroutines

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/base"
+	"keelson/internal/base/lifecycle"
 	"keelson/internal/ops/backup"
 	"keelson/internal/state/mvcc"
 	"keelson/internal/storage/checkpoint"
@@ -34,7 +35,7 @@ type duty struct {
 	keysRevision int64
 
 	base     *backup.Base // the newest base, or nil
-	offChain bool         // the newest base is not on the last chain
+	offChain bool         // the newest base is not on the last chain, or a newer one was lost
 	task     *task        // the base or cleanup that is running, or nil
 
 	// These readings of the clock say when each kind of work was last done.
@@ -70,6 +71,13 @@ func (m *Manager) position(s *snapshot, keys *backup.Digester) backup.Position {
 
 // step does the work that is due. After a failure, the same work is still due.
 func (d *duty) step(ctx context.Context) error {
+	var suspect bool
+	d.update(func() { suspect, d.mu.suspect = d.mu.suspect, false })
+	if suspect {
+		if resigned, err := d.inspect(ctx); resigned || err != nil {
+			return err
+		}
+	}
 	wantsBase := d.task == nil && d.baseDue()
 	wantsLog := d.linked && d.elapsed(d.logged, d.LogInterval)
 	if wantsBase || wantsLog {
@@ -78,13 +86,8 @@ func (d *duty) step(ctx context.Context) error {
 		}
 	}
 	if d.elapsed(d.inspected, backup.HeartbeatInterval) {
-		changed, err := d.inspect(ctx)
-		if err != nil {
+		if resigned, err := d.inspect(ctx); resigned || err != nil {
 			return err
-		}
-		if changed {
-			d.resign()
-			return nil
 		}
 	}
 	if d.base != nil && d.elapsed(d.beat, backup.HeartbeatInterval) {
@@ -202,7 +205,7 @@ func (d *duty) extend(ctx context.Context, s *snapshot, exact bool) error {
 		return err
 	}
 	d.tip, d.stores = segment.To, stores
-	d.own = known{d.generation, d.tip}
+	d.setOwn(known{d.generation, d.tip})
 	took := d.Clock.Now().Sub(s.time)
 	d.update(func() {
 		d.mu.figures.Bytes += size
@@ -220,9 +223,9 @@ func (d *duty) unlink() {
 	d.linked, d.keys = false, nil
 }
 
-// inspect reads the repository, and reports whether it no longer ends at the tip. That happens if files were lost, or
+// inspect reads the repository, and resigns if it no longer ends at the tip. That happens if files were lost, or
 // if another member or a copy of the cluster has written to it.
-func (d *duty) inspect(ctx context.Context) (changed bool, err error) {
+func (d *duty) inspect(ctx context.Context) (resigned bool, err error) {
 	g, err := d.repo.Generation(ctx, d.generation)
 	if d.counted("list", err) != nil {
 		return false, err
@@ -230,6 +233,7 @@ func (d *duty) inspect(ctx context.Context) (changed bool, err error) {
 	d.inspected = d.Clock.Now()
 	d.observe(g)
 	last, _ := g.LastChain()
+	var changed bool
 	switch {
 	case g.Description == nil:
 		return false, backup.ErrGone
@@ -238,9 +242,19 @@ func (d *duty) inspect(ctx context.Context) (changed bool, err error) {
 	case d.task == nil: // A running base may be ahead of the tip.
 		changed = g.Newest.Index > d.tip.Index
 	}
+	revisions := []zap.Field{
+		zap.Int64("saved-revision", d.tip.Revision), zap.Int64("restorable-revision", last.End.Revision),
+	}
+	switch {
+	case d.own().isBeyond(g):
+		d.Logger.Warn("the newest backups have disappeared or are damaged; saving the data again", revisions...)
+	case changed:
+		d.Logger.Info("the backups no longer end where this member left them; reading them again", revisions...)
+	}
+	d.remember(d.generation) // This does nothing unless an earlier attempt failed.
 	if changed {
-		d.Logger.Info("the backups no longer end where this member left them; reading them again",
-			zap.Int64("saved-revision", d.tip.Revision), zap.Int64("restorable-revision", last.End.Revision))
+		d.resign()
+		lifecycle.Signal(d.wake)
 	}
 	return changed, nil
 }
@@ -250,6 +264,9 @@ func (d *duty) observe(g *backup.Generation) {
 	last, _ := g.LastChain()
 	d.base = g.NewestBase()
 	d.offChain = d.base != nil && d.LogInterval > 0 && !slices.Contains(last.Bases, d.base)
+	if !d.linked && d.own().isBeyond(g) {
+		d.offChain = true
+	}
 	d.update(func() { d.mu.figures.Gaps, d.mu.figures.Problems = len(g.Gaps), len(g.Problems) })
 	d.publish()
 }

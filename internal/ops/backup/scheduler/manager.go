@@ -29,6 +29,8 @@ const (
 	// After a failure, the pause doubles from one tick up to these limits. An attempt at a base costs much more.
 	maxChainPause = 30 * time.Second
 	maxBasePause  = 5 * time.Minute
+	// vanishedReminder is how often the log repeats that the backups have disappeared.
+	vanishedReminder = time.Minute
 )
 
 // Config configures a Manager.
@@ -37,6 +39,7 @@ type Config struct {
 	ClusterID base.ClusterID
 	Store     backup.Store // nil disables backups
 	Key       *backup.Key  // nil means plaintext backups
+	Receipt   *Receipt     // required if there is a Store
 
 	// Schedule says when to take bases, in UTC. If it is nil, they are Retention.Interval apart.
 	Schedule    cron.Schedule
@@ -71,17 +74,20 @@ type Manager struct {
 	// These fields belong to the chain's loop.
 	duty      *duty     // nil unless this member has taken over
 	followed  time.Time // when this member last read the repository while it was not on duty
-	own       known     // the last position that this process has stored or proven
+	reminded  time.Time // when the log last said that the backups have disappeared
 	wrongData bool      // the last comparison put this member in the minority
 	retry     backoff
 	baseRetry backoff
+	lookRetry backoff // spaces out a follower's reads until it has seen its generation in the repository
 
 	mu struct {
 		sync.Mutex
-		active  bool            // this member has taken over
-		waiting []chan<- result // callers waiting for the next base
 		// confirmed is the generation whose backups the last takeover compared with this member's history.
 		confirmed base.GenerationID
+		active    bool      // this member has taken over
+		waiting   []request // callers waiting for the next base
+		own       known     // the last position that this process has stored or proven
+		suspect   bool      // the repository should be inspected before anything else is written
 		// These errors say why the last attempt failed. Each is nil after a success.
 		chainErr, baseErr, recheckErr, cleanupErr error
 
@@ -95,6 +101,7 @@ func New(cfg Config) *Manager {
 		Config: cfg, repo: backup.NewRepository(cfg.Store, cfg.Key), readers: make(chan struct{}, maxReaders),
 		wake: make(chan struct{}, 1), flush: make(chan struct{}), stopped: make(chan struct{}),
 		retry: backoff{limit: maxChainPause}, baseRetry: backoff{limit: maxBasePause},
+		lookRetry: backoff{limit: maxChainPause},
 	}
 	m.mu.figures.Failures = map[string]int64{}
 	return m
@@ -171,11 +178,57 @@ func (m *Manager) work(ctx context.Context) {
 	if ctx.Err() != nil || errors.Is(err, errNotOnDuty) {
 		return
 	}
+	if errors.Is(err, backup.ErrGone) {
+		m.reportVanished()
+		return
+	}
+	m.reminded = time.Time{}
 	m.update(func() { m.mu.chainErr = err })
 	pause := m.retry.note(m.Clock.Now(), err)
 	if err != nil {
 		m.warn(err, pause)
 		notifyAll(m.takeRequests(), result{err: err})
+	}
+}
+
+// reportVanished reports that the generation is no longer in the repository. There is no backoff, because looking
+// for it is cheap, and the backups should continue as soon as it is back.
+func (m *Manager) reportVanished() {
+	m.retry.reset()
+	m.update(func() {
+		m.mu.chainErr = errVanished
+		m.mu.figures.Revision, m.mu.figures.Problems = 0, 1
+	})
+	if m.elapsed(m.reminded, vanishedReminder) {
+		m.reminded = m.Clock.Now()
+		m.Logger.Error("no backups are being made", zap.Stringer("repository", m.repo), zap.Error(errVanished))
+	}
+	// A request to accept the loss may have arrived after the attempt, in which case the next attempt serves it.
+	if !m.lossAccepted() {
+		notifyAll(m.takeRequests(), result{err: errVanished})
+	}
+}
+
+// own returns the last position that this process has stored or proven.
+func (m *Manager) own() known {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.own
+}
+
+func (m *Manager) setOwn(k known) { m.update(func() { m.mu.own = k }) }
+
+// inspectSoon makes the member on duty read the repository before it writes anything else.
+func (m *Manager) inspectSoon() {
+	m.update(func() { m.mu.suspect = true })
+	lifecycle.Signal(m.wake)
+}
+
+// remember records that the generation is in the repository. A failure does not stop the backups, which matter most
+// when the member's own disk is failing.
+func (m *Manager) remember(id base.GenerationID) {
+	if err := m.Receipt.record(id); err != nil {
+		m.Logger.Warn("cannot record in the data directory that backups exist; trying again later", zap.Error(err))
 	}
 }
 
@@ -195,16 +248,27 @@ func (m *Manager) step(ctx context.Context) error {
 	if m.duty != nil && m.duty.generation != m.Server.Generation().ID {
 		m.resign()
 	}
-	if m.duty == nil {
-		if err := m.takeOver(ctx); err != nil {
+	if m.duty != nil {
+		err := m.duty.step(ctx)
+		if !m.resignIfLost(err) {
 			return err
 		}
 	}
-	err := m.duty.step(ctx)
-	if errors.Is(err, backup.ErrGone) {
-		m.resign()
+	if err := m.takeOver(ctx); err != nil {
+		return err
 	}
-	return err
+	return m.duty.step(ctx)
+}
+
+// resignIfLost resigns if the error says that files have disappeared, and reports whether it did.
+func (m *Manager) resignIfLost(err error) bool {
+	if !errors.Is(err, backup.ErrGone) && !errors.Is(err, backup.ErrRewound) {
+		return false
+	}
+	m.Logger.Warn("backup files have disappeared; reading the repository again",
+		zap.Stringer("repository", m.repo), zap.Error(err))
+	m.resign()
+	return true
 }
 
 // resign ends this member's duty, if it has one. The next step takes over again.
@@ -217,7 +281,8 @@ func (m *Manager) resign() {
 	m.update(func() { m.mu.active = false })
 }
 
-// follow is the step of a member that is not on duty. It releases the history that has been saved meanwhile.
+// follow is the step of a member that is not on duty. It notes that backups exist, and releases the history that
+// has been saved meanwhile.
 func (m *Manager) follow(ctx context.Context) {
 	if m.duty != nil && !m.Server.HasLeader() {
 		// The quorum may be lost for good, in which case nobody else will save the last changes.
@@ -232,16 +297,26 @@ func (m *Manager) follow(ctx context.Context) {
 	m.update(func() { m.mu.chainErr, m.mu.baseErr, m.mu.recheckErr, m.mu.cleanupErr = nil, nil, nil, nil })
 
 	id := m.Server.Generation().ID
-	if m.LogInterval == 0 || id == 0 || !m.elapsed(m.followed, followPause) {
+	wantsReceipt := !m.Receipt.isDurable(id) && !m.lookRetry.waiting(m.Clock.Now())
+	wantsRelease := m.LogInterval > 0 && m.elapsed(m.followed, followPause)
+	if id == 0 || !wantsReceipt && !wantsRelease {
 		return
 	}
 	m.followed = m.Clock.Now()
 	g, err := m.readLimited(ctx, id)
+	if err == nil && !g.Absent() {
+		m.remember(id)
+	}
+	if m.Receipt.isDurable(id) {
+		m.lookRetry.reset()
+	} else {
+		m.lookRetry.extend(m.Clock.Now())
+	}
 	if err != nil {
 		m.Logger.Warn("cannot read the backup repository", zap.Stringer("repository", m.repo), zap.Error(err))
 		return
 	}
-	if last, ok := g.LastChain(); ok {
+	if last, ok := g.LastChain(); ok && m.LogInterval > 0 {
 		// The repository can be ahead of this member, or even belong to another history.
 		_, _ = m.release(ctx, min(last.End.Revision, m.revision())) // This fails only when the member stops.
 	}
@@ -308,7 +383,11 @@ func (m *Manager) finish(ctx context.Context) error {
 	if !d.linked {
 		d.awaitTask() // The log can continue only from a complete base.
 	}
-	if err := d.saveRest(ctx); err != nil {
+	err := d.saveRest(ctx)
+	if m.resignIfLost(err) {
+		return m.step(ctx)
+	}
+	if err != nil {
 		return err
 	}
 	if m.Server.HasLeader() && !m.OnDuty() {
@@ -371,9 +450,12 @@ func (b *backoff) note(now time.Time, err error) time.Duration {
 		b.reset()
 		return 0
 	}
-	b.pause, b.failed = min(max(2*b.pause, tick), b.limit), now
+	b.extend(now)
 	return b.pause
 }
+
+// extend starts a pause that is longer than the previous one.
+func (b *backoff) extend(now time.Time) { b.pause, b.failed = min(max(2*b.pause, tick), b.limit), now }
 
 func (b *backoff) reset() { b.pause = 0 }
 

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"time"
@@ -18,6 +19,9 @@ var (
 	errOff       = errs.New(errs.FailedPrecondition, "there are no automatic backups: start all members with --backup-url")
 	errNotOnDuty = errs.New(errs.FailedPrecondition, "another member makes the backups")
 	errBusy      = errs.New(errs.ResourceExhausted, "too many requests are already waiting for the next backup")
+	errVanished  = errs.New(errs.FailedPrecondition, "this cluster's backups have disappeared from the repository, "+
+		"so nothing is written to it; mount its disk or bring the files back, and the backups continue by themselves; "+
+		"if the files are lost for good, run `etcdctl backup now --accept-loss`")
 )
 
 const (
@@ -88,11 +92,23 @@ func (m *Manager) status(ctx context.Context) *keelsonv1.BackupStatusResponse {
 
 	ctx, cancel := m.withTimeout(ctx, readTimeout)
 	defer cancel()
+	// These are read before the repository, which must then be at least as far.
+	own, stored := m.own(), m.Receipt.has(id)
 	g, err := m.repo.Generation(ctx, id)
 	if err != nil {
 		r.Error = cmp.Or(r.Error, err.Error())
 		r.problem("the repository cannot be read: %v", err)
 		return r.BackupStatusResponse
+	}
+	if stored && g.Absent() {
+		m.inspectSoon()
+		r.Error, r.Problems = errVanished.Error(), []string{errVanished.Error()}
+		return r.BackupStatusResponse
+	}
+	if r.OnDuty && own.isBeyond(g) {
+		m.inspectSoon()
+		r.problem("the repository has gone back: it no longer has everything that this member saved up to %s; "+
+			"the member is saving the data again", g.PointAt(own.position))
 	}
 	m.describeChain(r, g)
 	describeDamage(r, g)
@@ -110,6 +126,9 @@ func (m *Manager) describeMember(r report) {
 		r.problem("no member is making backups, because this member knows of no leader")
 	case r.OnDuty && m.unfit():
 		r.problem("no member is making backups, because the responsible member has withdrawn or has wrong data")
+	case errors.Is(failed, errVanished):
+		r.Error = failed.Error()
+		r.problem("the backups had disappeared from the repository, and have not continued yet")
 	case failed != nil:
 		r.Error = failed.Error()
 		r.problem("the last backup failed: %v", failed)
@@ -173,6 +192,9 @@ func describeDamage(r report, g *backup.Generation) {
 	if more := max(len(g.Problems)-maxListed, 0) + max(len(g.Gaps)-maxListed, 0); more > 0 {
 		r.problem("there are %d more damaged files or gaps", more)
 	}
+	if g.Err() != nil {
+		r.note("if the files cannot be brought back, delete any damaged ones and run `etcdctl backup now --accept-loss`")
+	}
 	for _, gap := range g.Gaps {
 		r.Gaps = append(r.Gaps, &keelsonv1.BackupGap{FromUnixMs: int64(gap.After.Time), ToUnixMs: int64(gap.Before.Time)})
 	}
@@ -197,7 +219,7 @@ func (m *Manager) describeOthers(ctx context.Context, r report, g *backup.Genera
 	}
 	latest, err := m.repo.Resolve(ctx, c, backup.Selector{}, m.Clock.Now())
 	if len(c.Generations) > 1 && (err != nil || latest.Generation != g.ID) {
-		r.note("the repository also has other generations, so restore %s instead of `latest`", g.ID)
+		r.note("`latest` is ambiguous, because the repository has other generations too; see `etcdctl backup list`")
 	}
 }
 
@@ -213,11 +235,13 @@ func (m *Manager) BackupNow(ctx context.Context, r *keelsonv1.BackupNowRequest) 
 		return nil, errs.New(errs.FailedPrecondition, "this member has withdrawn or has wrong data, so it is not backed up")
 	}
 	done := make(chan result, 1)
-	var busy bool
+	var busy, vanished bool
 	m.update(func() {
 		busy = len(m.mu.waiting) >= maxWaiting
+		vanished = errors.Is(m.mu.chainErr, errVanished)
 		if !busy {
-			m.mu.waiting = append(m.mu.waiting, done)
+			m.mu.waiting = append(m.mu.waiting, request{done, r.AcceptLoss})
+			m.mu.suspect = true
 		}
 	})
 	if busy {
@@ -225,7 +249,7 @@ func (m *Manager) BackupNow(ctx context.Context, r *keelsonv1.BackupNowRequest) 
 	}
 	lifecycle.Signal(m.wake)
 	out := &keelsonv1.BackupNowResponse{MemberId: uint64(m.MemberID)}
-	if !r.Wait {
+	if !r.Wait && !r.AcceptLoss && !vanished {
 		return out, nil
 	}
 	select {

@@ -24,6 +24,12 @@ type known struct {
 	position   backup.Position
 }
 
+// isBeyond reports whether the repository's copy of the generation no longer leads as far as k.
+func (k known) isBeyond(g *backup.Generation) bool {
+	last, _ := g.LastChain()
+	return k.generation == g.ID && k.position.Index > last.End.Index
+}
+
 // verdict says whether a position is in this member's history.
 type verdict int
 
@@ -84,10 +90,12 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 	}
 	writer, g, err := m.repo.NewWriter(ctx, backup.WriterConfig{
 		Generation: generation, Cluster: m.ClusterID, Member: m.MemberID, Peers: m.peerURLs(), Retention: m.Retention,
+		MustExist: m.Receipt.has(generation.ID) && !m.lossAccepted(),
 	})
 	if m.counted("list", err) != nil {
 		return nil, err
 	}
+	m.remember(g.ID)
 	// Whatever a member of this cluster had stored before the listing was committed by then. After this call, a
 	// position beyond the applied index therefore cannot come from a newer leader.
 	if err := m.confirmDuty(ctx); err != nil {
@@ -125,7 +133,7 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 		// If the newest files are lost, this member may still have the history to write them again.
 		d.tip, d.linked = last.End, true
 		d.keys, d.keysRevision = keys, s.view.Revision()
-		m.own = known{g.ID, last.End}
+		m.setOwn(known{g.ID, last.End})
 	}
 	if last.End == g.Newest {
 		d.current = g.Until().Time()
@@ -163,7 +171,7 @@ func (m *Manager) judge(k known, s *snapshot, digests map[int64]string) verdict 
 	switch {
 	case hasDigest && digest != p.Digest, hasEntry && entry != p.Entry:
 		return disproven
-	case hasDigest, hasEntry, k == m.own:
+	case hasDigest, hasEntry, k == m.own():
 		return proven
 	}
 	return unprovable
