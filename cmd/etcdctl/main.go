@@ -24,7 +24,8 @@ func main() {
 		Environ: os.Environ(),
 		Clock:   clock.Real{},
 
-		Interrupts: interrupts,
+		Interrupts:   interrupts,
+		CatchSignals: catchSignals,
 		LookupSRV: func(ctx context.Context, service, domain string) ([]*net.SRV, error) {
 			_, records, err := net.DefaultResolver.LookupSRV(ctx, service, "tcp", domain)
 			return records, err
@@ -91,4 +92,15 @@ func interrupts() <-chan struct{} {
 		}
 	}()
 	return out
+}
+
+// catchSignals returns a context that ends on SIGINT, SIGTERM or SIGHUP. It also keeps a closed output pipe from
+// killing the process.
+func catchSignals(ctx context.Context) (context.Context, context.CancelFunc) {
+	signal.Ignore(syscall.SIGPIPE)
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // Catching it would defeat nohup.
+		signals = append(signals, syscall.SIGHUP)
+	}
+	return signal.NotifyContext(ctx, signals...)
 }

@@ -1,11 +1,15 @@
 package e2e
 
 import (
+	"bufio"
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -90,7 +94,7 @@ func TestUndoFromHistory(t *testing.T) {
 	u.ok("history k", `(?s)5 .*\(deleted\)\n4 .*one\n3 .*two\n2 .*one\n$`)
 	u.ok("undo k --yes", "put back 1 key")
 	u.has("k", "one")
-	u.ok("undo k --yes", "1 created since would be deleted")
+	u.ok("undo k --yes", "(?s)1 created since would be deleted.*\ndeleted 1 key")
 	u.has("k", "")
 	u.fails("undo typo --rev 2 --yes", "no such keys")
 	u.fails("undo typo --yes", "does not exist")
@@ -105,6 +109,9 @@ func TestUndoFromHistory(t *testing.T) {
 	u.has("timed", "v")
 
 	lease := u.ok("lease grant 3600", `lease (\w+)`)
+	u.write("put timed v --lease " + lease)
+	u.ok("undo timed --yes", "put back 1 key")
+	u.ok("lease timetolive --keys "+lease, `attached keys\(\[\]\)`)
 	var before string
 	for _, name := range "abcdefghijklmnopqrst" {
 		before = u.write("put svc/" + string(name) + " v --lease " + lease)
@@ -175,4 +182,150 @@ func TestUndoFromBackup(t *testing.T) {
 	u.ok("undo shop/color --rev "+blue+yes, "in the backup "+point[:16])
 	u.has("shop/color", "blue")
 	u.fails("undo shop/color --ago 1h"+yes, "only since")
+}
+
+func (u undoer) putFrom(key, value string) {
+	u.t.Helper()
+	put := harness.Command(u.t, "etcdctl", "put", key, "--endpoints", u.ClientURL(), "--command-timeout=1m")
+	put.Stdin = strings.NewReader(value)
+	if out, err := put.CombinedOutput(); err != nil {
+		u.t.Fatalf("put %s: %v, output %q", key, err, out)
+	}
+}
+
+func (u undoer) awaitBackup() {
+	eventually(u.t, "the backups work", func() bool {
+		_, err := u.try("backup status")
+		return err == nil
+	})
+}
+
+func TestUndoLargeKeys(t *testing.T) {
+	u := startUndoer(t)
+	u.putFrom("big/a", strings.Repeat("x", 1572830)) // This fits in a put, but not in a transaction.
+	u.putFrom("big/b", strings.Repeat("x", 800_000))
+	u.putFrom("big/c", strings.Repeat("x", 800_000))
+	undo := "undo --prefix big/ --yes --rev " + u.write("put big/z v")
+	u.write("del --prefix big/")
+	out, err := u.try(undo)
+	advice := regexp.MustCompile(`(?s)put back 3 keys.*skipped .*: big/a\n.*at least (\d+)`).FindStringSubmatch(out)
+	if err == nil || advice == nil {
+		t.Fatalf("undo: %v, output %q; want a failure that names big/a and a limit, after restoring the rest", err, out)
+	}
+	u.has("big/z", "v")
+
+	limit := "--max-request-bytes=" + advice[1]
+	u.Stop()
+	u.startWith(limit)
+	u.ok(undo+" "+limit, "put back 1 key")
+}
+
+func TestUndoRejectsPlaintextForgery(t *testing.T) {
+	skipIfShort(t)
+	repo, keys := filepath.Join(t.TempDir(), "repo"), t.TempDir()
+	if err := os.Mkdir(repo, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	url := "file://" + filepath.ToSlash(repo)
+	memberKey, restoreKey := filepath.Join(keys, "member.key"), filepath.Join(keys, "restore.key")
+	harness.Run(t, "etcdutl", "backup", "keygen", memberKey, restoreKey)
+
+	// Plaintext backups of the cluster's own generation are the best that a forger can make.
+	u := startUndoer(t, "--backup-url", url, "--backup-log-interval=1s")
+	u.awaitBackup()
+	undo := "undo k --yes --rev " + u.write("put k forged")
+	u.write("put k real")
+	u.compact()
+	point := u.ok(undo+" --dry-run", `(?s)nothing is authenticated.*in the backup (\S+):`)
+	u.Stop()
+	u.startWith("--backup-key", memberKey)
+
+	u.fails(undo, "--identity")
+	u.fails("undo k --yes --url "+url+" --from "+point, "--identity")
+	u.fails("backup list", "not signed")
+	out, err := u.try(undo + " --identity " + restoreKey)
+	if err == nil || strings.Contains(out, "waiting") {
+		t.Errorf("undo with the key: %v, output %q; want a failure without waiting", err, out)
+	}
+	u.has("k", "real")
+}
+
+func TestUndoAfterRollback(t *testing.T) {
+	repo, disk := t.TempDir(), filepath.Join(t.TempDir(), "disk")
+	url := "file://" + filepath.ToSlash(repo)
+	u := startUndoer(t, "--backup-url", url, "--backup-log-interval=1s")
+	u.awaitBackup()
+	u.write("put k first")
+	u.Stop()
+	if err := os.CopyFS(disk, os.DirFS(u.Dir)); err != nil {
+		t.Fatal(err)
+	}
+	u.Start()
+	for i := range 6 {
+		u.write(fmt.Sprint("put k lost", i))
+	}
+	u.ok("backup now --wait", "backed up")
+	generation := u.ok("backup status", `GENERATION +(\w+)`)
+	u.Stop()
+	if err := os.RemoveAll(u.Dir); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.CopyFS(u.Dir, os.DirFS(disk)); err != nil {
+		t.Fatal(err)
+	}
+
+	// The member cannot read the repository, so it cannot notice the rollback.
+	u.startWith("--backup-url", url+"/unmounted")
+	u.write("put k good")
+	u.write("put k bad")
+	u.compact()
+	u.fails("undo k --yes --rev 3 --url "+url, "has not yet confirmed")
+	u.fails("undo k --yes --url "+url+" --from "+generation+at(time.Now()), "use --from "+generation+":8@")
+	u.has("k", "bad")
+}
+
+func TestUndoNamespaceInterrupted(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows cannot send signals to another process")
+	}
+	u := startUndoer(t)
+	const key = "/registry/namespaces/shop"
+	u.write("put " + key + " object")
+	before := u.write("put /registry/pods/shop/a v")
+	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
+		u.write("del --prefix /registry/pods/")
+		temp := t.TempDir()
+		undo := harness.Command(t, "etcdctl", "undo", "--namespace=shop", "--yes", "--rev", before,
+			"--endpoints", u.ClientURL(), "--command-timeout=1m")
+		undo.Env = append(undo.Environ(), "TMPDIR="+temp)
+		stderr, err := undo.StderrPipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := undo.Start(); err != nil {
+			t.Fatal(err)
+		}
+		advice, _ := bufio.NewReader(stderr).ReadString('\n') // A missing line fails the checks below.
+		eventually(t, "the Namespace object is removed", func() bool { return u.ok("get "+key, ".*") == "" })
+		if err := undo.Process.Signal(sig); err != nil {
+			t.Fatal(err)
+		}
+		if undo.Wait() == nil {
+			t.Errorf("%v: undo succeeded, want a failure", sig)
+		}
+		_, file, _ := strings.Cut(strings.TrimSpace(advice), "etcdctl put "+key+" < ")
+		saved, err := os.ReadFile(file)
+		if sig == syscall.SIGKILL {
+			u.putFrom(key, string(saved))
+		} else if err == nil {
+			t.Errorf("%v: %s was left behind", sig, file)
+		}
+		u.has(key, "object")
+	}
+}
+
+// startWith starts the stopped member with additional flags.
+func (u undoer) startWith(flags ...string) {
+	u.Flags = append(u.Flags, flags...)
+	u.Start()
 }

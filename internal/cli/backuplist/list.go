@@ -14,6 +14,10 @@ import (
 	"keelson/internal/ops/backup"
 )
 
+// NotAuthenticated is the warning for commands that read backups without signatures.
+const NotAuthenticated = "these backups are not signed, so nothing is authenticated: " +
+	"anyone who can write to the repository could have forged them"
+
 // listing is the JSON form of a catalog. Its times are formatted by backup.FormatTime.
 type listing struct {
 	Repository  string       `json:"repository"`

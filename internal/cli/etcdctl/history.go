@@ -142,12 +142,6 @@ func (h *keyHistory) simple(w *simpleWriter) {
 	case h.More:
 		w.printf("there are older versions (use --limit)\n")
 	case h.CompactRevision > 0:
-		w.printf("the history is compacted before revision %d; \"etcdctl undo\" finds older versions in the backups\n",
-			h.CompactRevision)
+		w.printf("the history is compacted before revision %d\n", h.CompactRevision)
 	}
-}
-
-// clockTime formats a time from a response.
-func clockTime(unixMs int64) string {
-	return time.UnixMilli(unixMs).UTC().Format("2006-01-02 15:04:05 UTC")
 }

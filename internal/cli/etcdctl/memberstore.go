@@ -61,7 +61,7 @@ func (c *ctl) backupListCommand() *cobra.Command {
 		var member *memberStore
 		var err error
 		if f.url == "" {
-			member, err = c.findMemberStore()
+			member, err = c.findMemberStore(false)
 			if err != nil {
 				return err
 			}
@@ -69,6 +69,9 @@ func (c *ctl) backupListCommand() *cobra.Command {
 		repo, err := f.open(c, member)
 		if err != nil {
 			return err
+		}
+		if member != nil && member.signed() {
+			repo.ExpectSignatures()
 		}
 		format := c.globals.writeOut
 		if format != "simple" && format != "json" {
@@ -79,6 +82,10 @@ func (c *ctl) backupListCommand() *cobra.Command {
 		catalog, err := repo.Catalog(ctx)
 		if err != nil {
 			return err
+		}
+		plaintext := func(g *backup.Generation) bool { return !g.Unverified && len(g.Bases) > 0 }
+		if f.identity == "" && slices.ContainsFunc(catalog.Generations, plaintext) {
+			fmt.Fprintln(c.Stderr, "Warning:", backuplist.NotAuthenticated)
 		}
 		return backuplist.Write(c.Stdout, repo.String(), catalog, format == "json")
 	})
@@ -118,32 +125,58 @@ func operationsOf(client *clientv3.Client) keelsonv1.OperationsClient {
 // are stored, so the restore key never leaves this process.
 type memberStore struct {
 	operations keelsonv1.OperationsClient
-	url        string
-	generation base.GenerationID // the cluster's generation, or 0 if it has none yet
+	status     *keelsonv1.BackupStatusResponse
 }
 
+// generation returns the cluster's generation, or 0 if it has none yet.
+func (s *memberStore) generation() base.GenerationID {
+	id, _ := base.ParseGenerationID(s.status.Generation) // An empty ID yields 0.
+	return id
+}
+
+// signed reports whether the member has --backup-key.
+func (s *memberStore) signed() bool { return s.status.Recipients > 0 }
+
+// noBackupsError reports that every member that was asked has answered that it makes no backups.
+type noBackupsError struct{ error }
+
+func (e noBackupsError) Unwrap() error { return e.error }
+
+var errOffDuty = errors.New("the member that makes the backups is not reachable")
+
 // findMemberStore looks for a member that has --backup-url, first among the endpoints and then among the others.
-func (c *ctl) findMemberStore() (*memberStore, error) {
+// With onDuty, it accepts only the member that makes the backups.
+func (c *ctl) findMemberStore(onDuty bool) (*memberStore, error) {
 	var found *memberStore
 	var others []string
+	asked, without := 0, 0
 	ask := func(ctx context.Context, client *clientv3.Client) error {
 		operations := operationsOf(client)
 		s, err := operations.BackupStatus(ctx, &keelsonv1.BackupStatusRequest{})
-		if err == nil {
-			generation, _ := base.ParseGenerationID(s.Generation) // An empty ID yields 0.
-			found = &memberStore{operations, safetext.Escape(s.Url), generation}
+		if err == nil && (s.OnDuty || !onDuty) {
+			found = &memberStore{operations, s}
 			return nil
+		}
+		asked++
+		if isUnimplemented(err) || status.Code(err) == codes.FailedPrecondition {
+			without++
 		}
 		if others == nil {
 			others = c.otherEndpoints(ctx, client)
 		}
+		if err == nil {
+			return errOffDuty
+		}
 		return endpointError(ctx, client, client.Endpoints()[0], "backup", err)
 	}
 	err := c.firstMember(c.client.Endpoints, ask)
-	if err != nil && c.firstMember(others, ask) != nil {
-		return nil, err
+	switch {
+	case err == nil || c.firstMember(others, ask) == nil:
+		return found, nil
+	case without > 0 && without == asked:
+		return nil, noBackupsError{err}
 	}
-	return found, nil
+	return nil, err
 }
 
 // otherEndpoints returns the members' client URLs that are not among the endpoints, or nil if the request fails.
@@ -163,7 +196,7 @@ var errReadOnly = errors.New("backups cannot be changed through a member")
 
 func (s *memberStore) Put(context.Context, string, io.Reader) (int64, error) { return 0, errReadOnly }
 func (s *memberStore) Delete(context.Context, string) error                  { return errReadOnly }
-func (s *memberStore) String() string                                        { return s.url }
+func (s *memberStore) String() string                                        { return safetext.Escape(s.status.Url) }
 
 func (s *memberStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	ctx, cancel := context.WithCancel(ctx)

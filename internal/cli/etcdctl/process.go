@@ -28,6 +28,9 @@ type Process struct {
 	// Interrupts starts catching SIGINT and SIGTERM, which otherwise kill the
 	// process, and returns the channel they arrive on.
 	Interrupts func() <-chan struct{}
+	// CatchSignals returns a context that ends when a signal asks the process to exit. Until the returned function
+	// is called, such signals do not kill the process. It may be nil.
+	CatchSignals func(context.Context) (context.Context, context.CancelFunc)
 	// LookupSRV finds the records of _service._tcp.domain.
 	LookupSRV func(ctx context.Context, service, domain string) ([]*net.SRV, error)
 	// ReadPassword reads a line without echoing it. It is nil if stdin is not a terminal, in which case passwords
@@ -100,6 +103,14 @@ func (c *ctl) close() {
 	for i := len(c.closers) - 1; i >= 0; i-- {
 		c.closers[i]()
 	}
+}
+
+// catchSignals is for work that must be cleaned up before the process exits.
+func (c *ctl) catchSignals(ctx context.Context) (context.Context, context.CancelFunc) {
+	if c.CatchSignals == nil {
+		return context.WithCancel(ctx)
+	}
+	return c.CatchSignals(ctx)
 }
 
 // getenv returns the value of an environment variable, or "" if it is unset. If the name occurs more than

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,6 +27,8 @@ const (
 	pageValues   = 16      // values to read per request
 	putBackKeys  = 100     // maximum keys per transaction
 	putBackBytes = 1 << 20 // maximum total size of the keys and values per transaction
+	// requestOverhead is more than a request needs in addition to its keys and values.
+	requestOverhead = 4096
 
 	// maxHeldBytes limits the keys and values that undo holds in memory. Each key counts keyOverhead extra bytes.
 	maxHeldBytes = 1 << 30
@@ -48,7 +51,7 @@ func (b *memoryBudget) release(kv *mvccpb.KeyValue) {
 	*b -= memoryBudget(len(kv.Key) + len(kv.Value) + keyOverhead)
 }
 
-// change is a key whose current value differs from its value in the source.
+// change is a key whose current value or lease differs from that in the source.
 type change struct {
 	key   []byte
 	old   *mvccpb.KeyValue // nil if the key did not exist
@@ -109,7 +112,30 @@ type putBack struct {
 	comparison
 	leases  map[int64]bool // whether each lease exists
 	written int
-	skipped [][]byte // keys that another client modified in the meantime
+	skipped []skippedChange
+	// namespaceFile is the local copy of the Namespace object, or "" if undo has not removed that object.
+	namespaceFile string
+}
+
+// skippedChange is a change that could not be made, although the others could.
+type skippedChange struct {
+	change
+	tooLarge error // nil if the key was skipped because another client has written it
+}
+
+func (p *putBack) wasSkipped(key []byte) bool {
+	return slices.ContainsFunc(p.skipped, func(s skippedChange) bool { return bytes.Equal(s.key, key) })
+}
+
+// countDeletions returns how many of the changes delete a key.
+func countDeletions(changes []change) int {
+	n := 0
+	for _, ch := range changes {
+		if ch.old == nil {
+			n++
+		}
+	}
+	return n
 }
 
 // comparison is the difference between the source and the current state.
@@ -217,7 +243,7 @@ func nextPair(a, b keyList) (inA, inB *mvccpb.KeyValue, err error) {
 	return inA, inB, nil
 }
 
-// compareValues records a change for each of the keys whose value differs.
+// compareValues records a change for each of the keys whose value or lease differs.
 func (p *putBack) compareValues(from past, keys [][]byte) error {
 	then, err := from.values(keys)
 	if err != nil {
@@ -232,9 +258,13 @@ func (p *putBack) compareValues(from past, keys [][]byte) error {
 	}
 	for i, key := range keys {
 		old, current := then[i], now[i]
+		same, err := p.same(old, current)
+		if err != nil {
+			return err
+		}
 		list := &p.changes
 		switch {
-		case (old == nil) == (current == nil) && bytes.Equal(old.GetValue(), current.GetValue()):
+		case same:
 			if old == nil || p.selected.namespace == nil {
 				continue
 			}
@@ -256,6 +286,21 @@ func (p *putBack) compareValues(from past, keys [][]byte) error {
 		*list = append(*list, change{key, old, lease, current.GetModRevision()})
 	}
 	return nil
+}
+
+// same reports whether there is nothing to restore. Another lease counts only if the old one can be restored, because
+// otherwise undo would merely keep a key from expiring whose owner has registered it again.
+func (p *putBack) same(old, current *mvccpb.KeyValue) (bool, error) {
+	switch {
+	case old == nil || current == nil:
+		return old == current, nil
+	case !bytes.Equal(old.Value, current.Value):
+		return false, nil
+	case old.Lease == current.Lease:
+		return true, nil
+	}
+	lease, err := p.lease(old.Lease)
+	return int64(lease) != old.Lease, err
 }
 
 // lease returns the lease to attach to a restored key. This is the key's old lease, given by id, if it still exists.
@@ -370,12 +415,12 @@ func (k *keyPages) first() (*mvccpb.KeyValue, error) {
 func (k *keyPages) next() { k.page = k.page[1:] }
 
 // apply makes the changes.
-func (p *putBack) apply() error {
+func (p *putBack) apply(ctx context.Context) error {
 	var err error
 	if p.selected.namespace != nil {
-		err = p.applyNamespace()
+		err = p.applyNamespace(ctx)
 	} else {
-		err = p.write(p.changes)
+		err = p.write(ctx, p.changes)
 	}
 	if err != nil {
 		return fmt.Errorf("the undo is incomplete: %w; to finish it, run the command again with %s", err, p.source.flag())
@@ -384,32 +429,69 @@ func (p *putBack) apply() error {
 	if p.c.globals.writeOut != "simple" {
 		report = p.c.Stderr // so that the output stays one JSON document
 	}
-	fmt.Fprintf(report, "put back %s\n", countKeys(len(p.changes)-len(p.skipped)))
-	if len(p.skipped) == 0 {
-		return nil
+	deleted := countDeletions(p.changes)
+	restored := len(p.changes) - deleted
+	for _, s := range p.skipped {
+		if s.old == nil {
+			deleted--
+		} else {
+			restored--
+		}
 	}
-	why := "it was modified in the meantime"
-	if p.flags.toPrefix != "" {
-		why = "it already exists"
+	switch {
+	case deleted <= 0:
+		fmt.Fprintf(report, "put back %s\n", countKeys(restored))
+	case restored <= 0:
+		fmt.Fprintf(report, "deleted %s\n", countKeys(deleted))
+	default:
+		fmt.Fprintf(report, "put back %s and deleted %s\n", countKeys(restored), countKeys(deleted))
 	}
-	for _, key := range p.skipped {
-		fmt.Fprintf(p.c.Stderr, "skipped because %s: %s\n", why, safetext.Key(key))
+	return p.reportSkipped()
+}
+
+// reportSkipped names the keys that were skipped, and returns an error if there are any.
+func (p *putBack) reportSkipped() error {
+	var result error
+	largest := 0
+	for _, s := range p.skipped {
+		why := "it was modified in the meantime"
+		switch {
+		case s.tooLarge != nil:
+			why = fmt.Sprintf("it does not fit in a transaction (%v)", s.tooLarge)
+			largest = max(largest, p.requestBytes(s.change))
+		case p.flags.toPrefix != "":
+			why = "it already exists"
+		}
+		fmt.Fprintf(p.c.Stderr, "skipped because %s: %s\n", why, safetext.Key([]byte(p.destination(s.change))))
+		result = silent(exitError)
 	}
-	return silent(exitError)
+	if largest > 0 {
+		return fmt.Errorf("to restore the keys that are too large, set --max-request-bytes to at least %d for both the "+
+			"members and etcdctl, and run the command again with %s", largest+requestOverhead, p.source.flag())
+	}
+	return result
+}
+
+// requestBytes returns the size of a change in a transaction, which has the key in both the comparison and the put.
+func (p *putBack) requestBytes(ch change) int {
+	return 2*len(p.destination(ch)) + len(ch.old.GetValue())
 }
 
 // write applies changes in order, in as few transactions as the limits allow.
 //
 // Each Kubernetes object gets a revision of its own. A controller resumes an interrupted watch after the last
 // revision that it has seen, so it would never learn of the remaining objects with that revision.
-func (p *putBack) write(changes []change) error {
+func (p *putBack) write(ctx context.Context, changes []change) error {
 	show := p.progress("wrote", len(p.changes))
 	kubernetes := kubernetesRoot(p.flags.etcdPrefix)
 	for len(changes) > 0 {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 		show(min(p.written, len(p.changes)))
 		n, size := 0, 0
 		for n < min(len(changes), putBackKeys) {
-			size += 2*len(changes[n].key) + len(changes[n].old.GetValue())
+			size += p.requestBytes(changes[n])
 			if n > 0 && size > putBackBytes {
 				break
 			}
@@ -447,10 +529,12 @@ func (p *putBack) writeBatch(batch []change) error {
 	r, err := withinTimeout(p.c, func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return p.client.Txn(ctx).If(when...).Then(then...).Commit()
 	})
-	tooLarge := errors.Is(err, rpctypes.ErrTooManyOps) || errors.Is(err, rpctypes.ErrRequestTooLarge) ||
-		status.Code(err) == codes.ResourceExhausted
+	leased := slices.ContainsFunc(batch, func(ch change) bool { return ch.lease != clientv3.NoLease })
 	switch {
-	case err != nil && (!tooLarge || len(batch) == 1):
+	case errors.Is(err, rpctypes.ErrPermissionDenied) && leased:
+		return fmt.Errorf("%w (attaching a key to a lease needs permission for all keys of that lease; "+
+			"--keep-lease=false restores keys without leases)", err)
+	case err != nil && !isTooLarge(err):
 		return err
 	case err == nil && r.Succeeded:
 		for i := range batch {
@@ -458,7 +542,7 @@ func (p *putBack) writeBatch(batch []change) error {
 		}
 		return nil
 	case len(batch) == 1:
-		p.skipped = append(p.skipped, []byte(p.destination(batch[0])))
+		p.skipped = append(p.skipped, skippedChange{batch[0], err})
 		return nil
 	}
 	if err := p.writeBatch(batch[:len(batch)/2]); err != nil {
@@ -473,6 +557,14 @@ func (p *putBack) destination(ch change) string {
 		return string(ch.key)
 	}
 	return p.flags.toPrefix + string(ch.key[len(p.selected.keys.Key):])
+}
+
+// isTooLarge reports whether a request exceeded a size limit of the member or of gRPC.
+func isTooLarge(err error) bool {
+	if _, known := errors.AsType[rpctypes.EtcdError](err); known { // A full database is also ResourceExhausted.
+		return errors.Is(err, rpctypes.ErrTooManyOps) || errors.Is(err, rpctypes.ErrRequestTooLarge)
+	}
+	return status.Code(err) == codes.ResourceExhausted
 }
 
 func isUnimplemented(err error) bool { return status.Code(err) == codes.Unimplemented }

@@ -145,7 +145,7 @@ func (c *ctl) undo(cmd *cobra.Command, f *undoFlags, args []string) error {
 	if !f.yes && !c.confirm("Put them back?") {
 		return errors.New("nothing was changed")
 	}
-	return p.apply()
+	return p.apply(ctx)
 }
 
 // confirm asks a question on stderr. Only "y" and "yes" mean yes.
@@ -203,7 +203,7 @@ func (a *undoResult) simple(w *simpleWriter) {
 		return
 	}
 	w.printf("would put back %s as of %s: %d deleted since, %d changed since",
-		countKeys(len(a.changes)), a.source, a.deleted, a.changed)
+		countKeys(a.deleted+a.changed), a.source, a.deleted, a.changed)
 	switch {
 	case a.created > 0 && a.flags.deleteNew:
 		w.printf("; %d created since would be deleted", a.created)

@@ -18,7 +18,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"keelson/internal/base"
+	"keelson/internal/base/safetext"
 	"keelson/internal/base/vfs"
+	"keelson/internal/cli/backuplist"
 	"keelson/internal/ops/backup"
 )
 
@@ -26,6 +28,8 @@ const (
 	// backupPatience is how many seconds undo waits for recent changes to reach the backups. It is three times
 	// the default log interval.
 	backupPatience = 30
+	// confirmPatience is how many seconds undo waits for a member to confirm that the backups are its own history.
+	confirmPatience = 10
 	// backupTimeStep is how long after a write the backups may date it.
 	backupTimeStep = time.Second
 )
@@ -35,6 +39,7 @@ type backupReader struct {
 	repo    *backup.Repository
 	catalog *backup.Catalog
 	own     base.GenerationID // the cluster's generation, or 0 if the repository is not the cluster's
+	member  *memberStore      // not nil if own is set
 }
 
 // openBackups sets p.backups, unless it is set already.
@@ -43,11 +48,18 @@ func (p *putBack) openBackups(ctx context.Context) error {
 		return nil
 	}
 	f := &p.flags.repository
-	member, err := p.c.findMemberStore()
-	if err != nil && f.url == "" {
+	member, err := p.c.findMemberStore(false)
+	_, noBackups := errors.AsType[noBackupsError](err)
+	switch {
+	case err != nil && f.url == "":
 		return err
+	case err != nil && !noBackups && (f.identity == "" || p.flags.from == ""):
+		return fmt.Errorf("cannot find out whether the cluster signs its backups, and which generation it has: %w", err)
+	case err == nil && member.signed() && f.identity == "":
+		// The repository cannot be trusted to say this, because a forger would replace it with plaintext.
+		return backup.ErrKeyNeeded
 	}
-	b := &backupReader{}
+	b := &backupReader{member: member}
 	b.repo, err = f.open(p.c, member)
 	if err != nil {
 		return err
@@ -56,14 +68,54 @@ func (p *putBack) openBackups(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if member != nil && (f.url == "" || b.catalog.Find(member.generation) != nil) {
-		b.own = member.generation
+	if member != nil && (f.url == "" || b.catalog.Find(member.generation()) != nil) {
+		b.own = member.generation()
 	}
 	p.backups = b
 	return nil
 }
 
+const chooseAPoint = `see "etcdctl backup status", or choose a restore point from "etcdctl backup list" with --from`
+
+// confirmOwn returns an error unless the member on duty confirms that the backups of the cluster's generation are
+// the cluster's history. After a rollback of the disks, they hold other data under the same revision numbers until
+// that member notices it and starts a new generation.
+func (p *putBack) confirmOwn(ctx context.Context) error {
+	b := p.backups
+	for waited := 0; !b.member.status.Confirmed; waited++ {
+		member, err := p.c.findMemberStore(true)
+		if err == nil && member.status.Confirmed {
+			b.member, b.own = member, member.generation()
+			b.catalog, err = b.repo.Catalog(ctx)
+			return err
+		}
+		if err == nil && len(member.status.Problems) > 0 {
+			err = errors.New(safetext.Escape(member.status.Problems[0]))
+		}
+		damage := b.damage()
+		if damage != nil || waited == confirmPatience {
+			return errors.Join(errors.New("the cluster has not yet confirmed that the backups are its own history, "+
+				"so their revisions may stand for other data; try again later, "+chooseAPoint), cmp.Or(damage, err))
+		}
+		if waited == 0 {
+			fmt.Fprintln(p.c.Stderr, "waiting for the cluster to compare the backups with its own history")
+		}
+		p.c.sleep(time.Second)
+	}
+	return nil
+}
+
+// damage returns an error if the cluster's generation has files that are missing, damaged or forged.
+func (b *backupReader) damage() error {
+	g := b.catalog.Find(b.own)
+	if g == nil || len(g.Problems) == 0 {
+		return nil
+	}
+	return g.Err()
+}
+
 // awaitBackups waits for a while until the cluster's generation satisfies a condition, and reports whether it does.
+// It does not wait if that is unlikely to help.
 func (p *putBack) awaitBackups(ctx context.Context, done func(*backup.Generation) bool) (bool, error) {
 	b := p.backups
 	for waited := 0; ; waited++ {
@@ -73,7 +125,9 @@ func (p *putBack) awaitBackups(ctx context.Context, done func(*backup.Generation
 			return false, backup.ErrKeyNeeded
 		case g != nil && done(g):
 			return true, nil
-		case waited == backupPatience:
+		case b.damage() != nil:
+			return false, fmt.Errorf("the backups do not have that moment, and they have problems:\n%w", b.damage())
+		case waited == backupPatience || !b.member.status.LogsChanges:
 			return false, nil
 		case waited == 0:
 			fmt.Fprintln(p.c.Stderr, "waiting for the latest changes to reach the backups")
@@ -90,6 +144,11 @@ func (p *putBack) awaitBackups(ctx context.Context, done func(*backup.Generation
 // resolve finds the restore point for a selector, preferring the cluster's own line of history.
 func (p *putBack) resolve(ctx context.Context, s backup.Selector, unsure int64) (backup.Resolution, error) {
 	b := p.backups
+	if b.member != nil && s.Generation == "" && (b.own != 0 || p.flags.repository.url == "") {
+		if err := p.confirmOwn(ctx); err != nil {
+			return backup.Resolution{}, err
+		}
+	}
 	current, err := p.currentRevision()
 	if err != nil {
 		return backup.Resolution{}, err
@@ -107,15 +166,30 @@ func (p *putBack) resolve(ctx context.Context, s backup.Selector, unsure int64) 
 			return backup.Resolution{}, err
 		}
 		if !caughtUp {
-			return backup.Resolution{}, errors.New("the backups do not have that moment yet; " +
-				"see \"etcdctl backup status\", or choose a restore point from \"etcdctl backup list\" with --from")
+			return backup.Resolution{}, errors.New("the backups do not have that moment yet; " + chooseAPoint)
 		}
 	}
 	res, err := b.repo.Resolve(ctx, b.catalog, s, p.c.Clock.Now())
 	if err == nil && b.own != 0 && s.Generation == "" && s.Revision != 0 && s.Revision <= current {
 		err = b.checkInherited(res.Point)
 	}
+	if err == nil && !s.Time.IsZero() {
+		err = b.checkCovered(res, s.Time, current)
+	}
 	return res, err
+}
+
+// checkCovered returns an error if the backups end before the requested time, unless the cluster's current revision
+// shows that nothing has changed since.
+func (b *backupReader) checkCovered(res backup.Resolution, when time.Time, current int64) error {
+	g := b.catalog.Find(res.Generation)
+	until := g.Until()
+	idle := g.ID == b.own && b.member.status.Confirmed && g.Newest.Revision >= current
+	if idle || when.UnixMilli() <= int64(until) {
+		return nil
+	}
+	return fmt.Errorf("the backups of generation %s end at %s, so they may lack changes from before %s; "+
+		"to restore their last state anyway, use --from %s", g.ID, until, backup.FormatTime(when), res.Point)
 }
 
 // checkInherited returns an error if the point is in an ancestor whose revision numbers the cluster has used again
@@ -148,6 +222,9 @@ func (p *putBack) planFromBackup(ctx context.Context, s backup.Selector, unsure 
 	}
 	for _, warning := range res.Warnings {
 		fmt.Fprintln(p.c.Stderr, "Warning:", warning)
+	}
+	if p.flags.repository.identity == "" {
+		fmt.Fprintln(p.c.Stderr, "Warning:", backuplist.NotAuthenticated)
 	}
 	p.source = source{res.Revision, res.String(), res.Time.Time()}
 	g := p.backups.catalog.Find(res.Generation)
@@ -184,6 +261,9 @@ func (p *putBack) lastChangeInBackup(ctx context.Context, current int64) (int64,
 	if b.own == 0 {
 		return 0, errors.New("the backups are not this cluster's")
 	}
+	if err := p.confirmOwn(ctx); err != nil {
+		return 0, err
+	}
 	if _, err := p.awaitBackups(ctx, func(g *backup.Generation) bool { return g.Newest.Revision >= current }); err != nil {
 		return 0, err
 	}
@@ -195,6 +275,9 @@ func (p *putBack) lastChangeInBackup(ctx context.Context, current int64) (int64,
 	last, err := p.lastChangeBetween(ctx, g, chain.Start.Revision, current)
 	if err == nil && last == 0 {
 		err = fmt.Errorf("the backups were searched back to %s", chain.Start.Time)
+		if g.Description != nil && g.Description.Parent != 0 {
+			err = fmt.Errorf("%w, but not those of the earlier generation %s", err, g.Description.Parent)
+		}
 	}
 	return last, err
 }
@@ -230,6 +313,9 @@ func (p *putBack) lastChangeBetween(ctx context.Context, g *backup.Generation, a
 
 // readBackup returns the selected keys at a restore point.
 func (p *putBack) readBackup(ctx context.Context, point backup.Point) (saved savedKeys, err error) {
+	// The temporary directory holds decrypted data, so a signal must not leave it behind.
+	ctx, stop := p.c.catchSignals(ctx)
+	defer stop()
 	dir, err := os.MkdirTemp("", "etcdctl-undo-")
 	if err != nil {
 		return nil, err
@@ -243,7 +329,7 @@ func (p *putBack) readBackup(ctx context.Context, point backup.Point) (saved sav
 		fmt.Fprintln(p.c.Stderr, "Warning:", damage)
 	}
 	saved, err = collect(s, p.selected)
-	return saved, errors.Join(err, s.Close())
+	return saved, errors.Join(err, s.Close(), context.Cause(ctx))
 }
 
 // savedKeys holds the key-value pairs loaded from a backup, sorted by key.

@@ -2,7 +2,10 @@ package etcdctl
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
+	"os"
 	"path"
 	"regexp"
 	"slices"
@@ -10,6 +13,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"keelson/internal/base/safetext"
 	"keelson/internal/frontend/kubetypes"
@@ -138,18 +142,24 @@ const (
 	// maxPurges is how often new objects are deleted although no restored object is lost. Objects that keep coming
 	// back are wanted, for example because a ReplicaSet was short of pods at the time.
 	maxPurges = 2
+	// maxReopens is how often undo tries to put back the Namespace object after a failure.
+	maxReopens = 3
 )
 
 // applyNamespace restores a namespace while its controllers are running.
 //
 // The API server rejects creations and updates in a namespace that does not exist. The Namespace object is therefore
 // written last, when every controller has seen all of its objects and has no reason to create more.
-func (p *putBack) applyNamespace() error {
+func (p *putBack) applyNamespace(ctx context.Context) (err error) {
+	ctx, stop := p.c.catchSignals(ctx)
+	defer stop()
+	defer func() { err = errors.Join(err, p.reopenNamespace()) }()
+
 	n := p.selected.namespace
 	n.sort(p.changes)
-	closed, err := p.closeNamespace()
+	closed, err := p.closeNamespace(ctx)
 	if err == nil && !closed {
-		err = p.write(p.changes)
+		err = p.write(ctx, p.changes)
 	}
 	if err != nil {
 		return err
@@ -161,18 +171,18 @@ func (p *putBack) applyNamespace() error {
 		end := slices.IndexFunc(rest, func(ch change) bool { return n.stage(ch.key) != stage })
 		if stage == stageNamespace {
 			end = len(rest)
-			if err := p.settle(all[:len(all)-end], closedChecks); err != nil {
+			if err := p.settle(ctx, all[:len(all)-end], closedChecks); err != nil {
 				return err
 			}
 		}
-		if err := p.write(rest[:end]); err != nil {
+		if err := p.write(ctx, rest[:end]); err != nil {
 			return err
 		}
 		rest = rest[end:]
 		p.c.sleep(cacheDelay)
 	}
 	fmt.Fprintln(p.c.Stderr, "checking that the controllers keep the restored objects")
-	return p.settle(all, quietChecks)
+	return p.settle(ctx, all, quietChecks)
 }
 
 // recreatesPods reports whether the changes bring back pods or other objects that controllers create. Controllers
@@ -194,7 +204,7 @@ func (p *putBack) removesNamespace() bool {
 
 // closeNamespace deletes the Namespace object if that is necessary, and reports whether the object is absent. A
 // terminating object is always deleted, because the namespace controller would keep deleting the restored objects.
-func (p *putBack) closeNamespace() (bool, error) {
+func (p *putBack) closeNamespace(ctx context.Context) (bool, error) {
 	key := []byte(p.selected.namespace.key())
 	current, err := p.values([][]byte{key}, 0)
 	if err != nil || current[0] == nil {
@@ -203,20 +213,77 @@ func (p *putBack) closeNamespace() (bool, error) {
 	if !terminating(current[0]) && !p.recreatesPods() {
 		return false, nil
 	}
-	fmt.Fprintf(p.c.Stderr, "removing the Namespace object; if this command is interrupted, run it again with %s\n",
-		p.source.flag())
-	if err := p.writeBatch([]change{{key: key}}); err != nil {
+	// If this process is killed, the next compaction may remove the cluster's last copy of the object.
+	p.namespaceFile, err = saveToTempFile("etcdctl-namespace-", p.namespaceObject())
+	if err != nil {
+		return false, fmt.Errorf("save a copy of the Namespace object (set TMPDIR to a writable directory): %w", err)
+	}
+	fmt.Fprintf(p.c.Stderr, "removing the Namespace object; if this command is killed, put the object back with: %s\n",
+		p.reopenCommand())
+	if err := p.write(ctx, []change{{key: key}}); err != nil {
 		return false, err
 	}
 	p.c.sleep(cacheDelay)
 	return true, nil
 }
 
+// namespaceObject returns the Namespace object of the source. Unlike the current one, it is never terminating.
+func (p *putBack) namespaceObject() []byte {
+	all := slices.Concat(p.changes, p.intact)
+	i := slices.IndexFunc(all, func(ch change) bool { return string(ch.key) == p.selected.namespace.key() })
+	return all[i].old.Value // checkNamespace has found the object.
+}
+
+func (p *putBack) reopenCommand() string {
+	return fmt.Sprintf("etcdctl put %s < %s", p.selected.namespace.key(), p.namespaceFile)
+}
+
+// saveToTempFile writes data to a new temporary file, syncs it, and returns its name.
+func saveToTempFile(prefix string, data []byte) (string, error) {
+	f, err := os.CreateTemp("", prefix)
+	if err != nil {
+		return "", err
+	}
+	_, err = f.Write(data)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return "", errors.Join(err, os.Remove(f.Name()))
+	}
+	return f.Name(), nil
+}
+
+// reopenNamespace puts back the Namespace object if closeNamespace has removed it and it is still missing. It deletes
+// the local copy only when the cluster is known to have the object.
+func (p *putBack) reopenNamespace() error {
+	if p.namespaceFile == "" {
+		return nil
+	}
+	key := p.selected.namespace.key()
+	for attempt := 1; ; attempt++ {
+		r, err := withinTimeout(p.c, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+			missing := clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
+			return p.client.Txn(ctx).If(missing).Then(clientv3.OpPut(key, string(p.namespaceObject()))).Commit()
+		})
+		if err == nil {
+			if r.Succeeded {
+				fmt.Fprintln(p.c.Stderr, "put back the Namespace object")
+			}
+			return os.Remove(p.namespaceFile)
+		}
+		if attempt == maxReopens {
+			return fmt.Errorf("the Namespace object may be missing (%w); put it back with \"%s\"", err, p.reopenCommand())
+		}
+		p.c.sleep(cacheDelay)
+	}
+}
+
 // settle puts back the restored objects that controllers remove, and deletes their replacements, until there has been
 // nothing to do for the given number of checks.
-func (p *putBack) settle(restored []change, checks int) error {
+func (p *putBack) settle(ctx context.Context, restored []change, checks int) error {
 	for quiet, repairs, purges := 0, 0, 0; quiet < checks; {
 		p.c.sleep(cacheDelay)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 		lost, err := p.findLost(restored)
 		if err != nil {
 			return err
@@ -247,7 +314,7 @@ func (p *putBack) settle(restored []change, checks int) error {
 		for _, at := range lost {
 			fixes = append(fixes, restored[at])
 		}
-		if err := p.write(fixes); err != nil {
+		if err := p.write(ctx, fixes); err != nil {
 			return err
 		}
 		for i, at := range lost {
@@ -271,7 +338,7 @@ func (p *putBack) findLost(restored []change) (lost []int, err error) {
 			return nil, err
 		}
 		for i, ch := range some {
-			if ch.old == nil || now[i].GetModRevision() == ch.is || terminating(ch.old) {
+			if ch.old == nil || now[i].GetModRevision() == ch.is || terminating(ch.old) || p.wasSkipped(ch.key) {
 				continue
 			}
 			if now[i] == nil || now[i].CreateRevision > ch.is || terminating(now[i]) {

@@ -155,7 +155,8 @@ func (c *ctl) targetAt(when time.Time) (t target, err error) {
 		case at.Revision == 0 && at.OldestUnixMs == 0:
 			return errors.New("the member has not recorded the times of any revisions yet (use --rev)")
 		case at.Revision == 0:
-			return fmt.Errorf("the member has recorded the times of revisions only since %s",
+			return fmt.Errorf("the member has recorded the times of revisions only since %s (use --rev with a "+
+				"revision from \"etcdctl history KEY\", or ask a member that has been running for longer)",
 				backup.FormatTime(time.UnixMilli(at.OldestUnixMs)))
 		}
 		t = target{revision: at.Revision, time: time.UnixMilli(at.UnixMs), unsure: math.MaxInt64}

@@ -139,13 +139,10 @@ func (u *utl) resolve(ctx context.Context, r *repository, s backup.Selector) (ba
 		u.warnf("%s", warning)
 	}
 	if !r.signed {
-		u.warnf(notAuthenticated)
+		u.warnf(backuplist.NotAuthenticated)
 	}
 	return found, nil
 }
-
-const notAuthenticated = "these backups are not signed, so nothing is authenticated: " +
-	"anyone who can write to the repository could have forged them"
 
 // warnf prints a warning. It escapes the text, which may come from a repository.
 func (u *utl) warnf(format string, args ...any) {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"keelson/internal/base/safetext"
+	"keelson/internal/cli/backuplist"
 	"keelson/internal/config"
 	"keelson/internal/ops/backup"
 )
@@ -59,7 +60,7 @@ func (u *utl) verifyGenerations(ctx context.Context, r *repository, prefix, temp
 		return backup.ErrKeyNeeded
 	}
 	if !r.signed {
-		u.warnf(notAuthenticated)
+		u.warnf(backuplist.NotAuthenticated)
 	}
 	dir, err := u.tempName(tempDir)
 	if err != nil {

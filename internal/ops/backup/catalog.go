@@ -197,6 +197,9 @@ func (r *Repository) scan(ctx context.Context, o Object, s *scanned) (err error)
 	case len(parts) == 3 && parts[1] == logDir:
 		s.log, err = r.readLogHeader(ctx, o)
 		s.signed = err == nil && s.log.signed
+		if err == nil && r.signedOnly && !s.signed {
+			err = &DamagedError{o.Name, errUnsigned}
+		}
 	}
 	if damage, ok := errors.AsType[*DamagedError](err); ok {
 		*s = scanned{damage: damage}

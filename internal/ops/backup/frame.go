@@ -151,7 +151,7 @@ func newFrameReader(in io.Reader, name string, key *Key, header any) (*frameRead
 	case version != formatVersion:
 		return nil, fmt.Errorf("it has format version %d, but this release reads version %d", version, formatVersion)
 	case key != nil && !r.signed:
-		return nil, errors.New("it is not signed, so it is either forged or was written without --backup-key")
+		return nil, errUnsigned
 	}
 	if err := r.next(); err != nil {
 		return nil, err

@@ -21,6 +21,8 @@ import (
 type Repository struct {
 	store Store
 	key   *Key
+	// signedOnly makes the catalog reject unsigned objects even without a key.
+	signedOnly bool
 
 	mu      sync.Mutex
 	logs    map[Object]*Log
@@ -32,6 +34,10 @@ type Repository struct {
 func NewRepository(s Store, key *Key) *Repository {
 	return &Repository{store: s, key: key, logs: map[Object]*Log{}, damaged: map[Object]error{}}
 }
+
+// ExpectSignatures makes the catalog report unsigned objects as problems, as it does with a key. It is for callers
+// that have no key but know that the backups are signed. It must be called before the Repository is used.
+func (r *Repository) ExpectSignatures() { r.signedOnly = true }
 
 // String returns the URL of the store, without secrets.
 func (r *Repository) String() string { return r.store.String() }
@@ -51,6 +57,7 @@ func (e *DamagedError) Unwrap() error { return e.Err }
 var (
 	errMissing    = errors.New("it is missing")
 	errNotRegular = errors.New("it is not a regular file, or its path contains a symbolic link")
+	errUnsigned   = errors.New("it is not signed, so it is either forged or was written without --backup-key")
 )
 
 // callerError marks an error that is not the fault of the object being read, such as a full local disk.
@@ -126,6 +133,9 @@ func (r *Repository) getHeader(ctx context.Context, name string, header any) (si
 			return err
 		}
 		signed = frames.signed
+		if r.signedOnly && !signed {
+			return errUnsigned
+		}
 		if err := frames.next(); err != nil {
 			return err
 		}
