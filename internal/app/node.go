@@ -143,13 +143,13 @@ func (n *Node) run() {
 func (n *Node) awaitReady() bool {
 	stopProbes := func() {}
 	defer func() { stopProbes() }()
-	estranged := n.member.Server.Health.Estranged()
+	otherGeneration := n.member.Server.Health.OtherGeneration()
 	for {
 		select {
 		case <-n.member.Server.Ready():
 			return true
-		case <-estranged:
-			stopProbes, estranged = n.serveEstranged(), nil
+		case <-otherGeneration:
+			stopProbes, otherGeneration = n.serveProbesOnly(), nil
 			continue
 		case err := <-n.member.Server.Failure():
 			n.fail(err)

@@ -137,7 +137,7 @@ func (s *memberStore) generation() base.GenerationID {
 // signed reports whether the member has --backup-key.
 func (s *memberStore) signed() bool { return s.status.Recipients > 0 }
 
-// noBackupsError reports that every member that was asked has answered that it makes no backups.
+// noBackupsError reports that every member that was asked has reported that it makes no backups.
 type noBackupsError struct{ error }
 
 func (e noBackupsError) Unwrap() error { return e.error }

@@ -264,7 +264,7 @@ the cluster's own revisions.
 			return err
 		}),
 	}
-	s.register(cmd, "that of the snapshot file")
+	s.register(cmd, "the snapshot file's directory")
 	cmd.Flags().StringVarP(&output, "output", "o", "", "Path of the snapshot file to write")
 	return cmd
 }

@@ -86,7 +86,7 @@ const (
 	// MaxStartRevision is where Lua clients begin to round revisions. Start revisions taken from the clock stay
 	// below it until 2057.
 	MaxStartRevision = 100_000_000_000_000
-	// maxClockRevision leaves room for a thousand restores after the clock has stopped counting.
+	// maxClockRevision allows for a thousand restores after the clock has stopped counting.
 	maxClockRevision = MaxStartRevision - 1000*revisionMargin
 )
 
@@ -129,7 +129,7 @@ func (c *Catalog) StartRevision(now time.Time) int64 {
 }
 
 // Latest returns the restore point that "latest" stands for, or the reason why there is none. Unlike Resolve, it
-// also answers if the signatures have not been checked, so the result is only for display.
+// also works if the signatures have not been checked, so the result is only for display.
 func (c *Catalog) Latest() (Point, error) {
 	g, err := c.choose(Selector{})
 	if err != nil {

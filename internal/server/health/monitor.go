@@ -69,8 +69,8 @@ type Metrics interface {
 type Monitor struct {
 	Config
 
-	changed   chan struct{} // wakes RunCondition
-	estranged chan struct{} // see Estranged
+	changed         chan struct{} // wakes RunCondition
+	otherGeneration chan struct{} // see OtherGeneration
 
 	mu       sync.Mutex
 	observer func()
@@ -81,7 +81,7 @@ type Monitor struct {
 // New returns a Monitor. It starts no goroutines.
 func New(cfg Config) *Monitor {
 	return &Monitor{
-		Config: cfg, changed: make(chan struct{}, 1), estranged: make(chan struct{}, 1),
+		Config: cfg, changed: make(chan struct{}, 1), otherGeneration: make(chan struct{}, 1),
 		problems: map[base.ProblemKind]string{}, streams: map[*func()]struct{}{},
 	}
 }
@@ -220,12 +220,12 @@ func (m *Monitor) reportNoLeader() {
 		m.Logger.Warn(text)
 	}
 	if others != "" {
-		lifecycle.Signal(m.estranged)
+		lifecycle.Signal(m.otherGeneration)
 	}
 }
 
-// Estranged delivers a signal while this member has no leader and some voters belong to another generation.
-func (m *Monitor) Estranged() <-chan struct{} { return m.estranged }
+// OtherGeneration delivers a signal while this member has no leader and some voters belong to another generation.
+func (m *Monitor) OtherGeneration() <-chan struct{} { return m.otherGeneration }
 
 // otherGenerations explains which of the given members belong to another generation. It returns "" if none does.
 func (m *Monitor) otherGenerations(members []membership.Member) string {

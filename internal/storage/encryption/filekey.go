@@ -143,7 +143,7 @@ func (f *FileKey) Number() uint32 {
 }
 
 // Legacy reports whether the file was written by a release that did not encrypt raft entries without data.
-// The Info authenticates the answer.
+// The result is authenticated along with the Info.
 func (f *FileKey) Legacy() bool { return f.legacy }
 
 // Encrypt appends the ciphertext, which is Overhead bytes longer than text, to dst. Decrypt must be

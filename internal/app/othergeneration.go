@@ -11,12 +11,12 @@ import (
 	"keelson/internal/frontend/httpserver"
 )
 
-const estrangedReason = "the member and its peers belong to different generations; see its log or /readyz"
+const otherGenerationReason = "the member and its peers belong to different generations; see its log or /readyz"
 
-// serveEstranged answers probes on the client URLs of a member that cannot become ready, because its peers belong
+// serveProbesOnly serves probes on the client URLs of a member that cannot become ready, because its peers belong
 // to another generation. Without it, the operator's requests would hang instead of showing the reason. The
 // returned function ends this and leaves the listeners open for serveClients.
-func (n *Node) serveEstranged() (stop func()) {
+func (n *Node) serveProbesOnly() (stop func()) {
 	probes := httpserver.NewMetricsHandler(n.pages())
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/health" || strings.HasPrefix(r.URL.Path, "/livez") {
@@ -24,7 +24,7 @@ func (n *Node) serveEstranged() (stop func()) {
 			return
 		}
 		// This includes /readyz, where etcdctl looks for the reason why its connections are closed.
-		w.Header().Set(config.StorageProblemHeader, estrangedReason)
+		w.Header().Set(config.StorageProblemHeader, otherGenerationReason)
 		http.Error(w, n.member.Server.Health.Problem(base.ProblemNoMajority), http.StatusServiceUnavailable)
 	})
 	conns := httpserver.NewConns(metricsConns).EvictIdle(n.out.Clock)
