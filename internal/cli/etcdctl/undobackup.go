@@ -343,7 +343,8 @@ func collect(s *backup.State, selected selection) (savedKeys, error) {
 	err := s.Content.Records(func(_ base.Revision, tombstone bool, payload []byte) bool {
 		kv := &mvccpb.KeyValue{}
 		failed = proto.Unmarshal(payload, kv)
-		if failed != nil || !selected.contains(kv.Key) {
+		// A restore writes a record without a key to raise the revision.
+		if failed != nil || len(kv.Key) == 0 || !selected.contains(kv.Key) {
 			return failed == nil
 		}
 		if old := last[string(kv.Key)]; old != nil {

@@ -43,9 +43,11 @@ type Segment struct {
 type Mark struct {
 	Revision int64  `json:"r"`
 	Time     Millis `json:"t"`
-	// After is the last time at which the store was known not to have passed the previous mark, or 0 if there is no
-	// such time. The revisions between the two marks were therefore written between After and Time.
-	After Millis `json:"a,omitzero"`
+	// After is the last time at which the store was known not to have passed the revision Previous, or 0 if there is
+	// no such time. The revisions above Previous were therefore written between After and Time. Previous is not
+	// stored, because within a segment it is always the revision of the preceding mark or of the segment's start.
+	After    Millis `json:"a,omitzero"`
+	Previous int64  `json:"-"`
 }
 
 // thinMarks keeps every nth mark, including the last, so that at most limit marks are left.
@@ -72,6 +74,9 @@ func (s Segment) ownMarks() []Mark {
 	for _, m := range s.Marks {
 		if m.Revision > s.To.Revision {
 			m.Revision, m.Time = s.To.Revision, s.To.Time
+		}
+		if m.Previous > last {
+			m.After = 0 // Some marks are missing, so nothing is known about the revisions up to Previous.
 		}
 		if m.Revision > last {
 			own = append(own, m)

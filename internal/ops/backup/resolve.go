@@ -59,7 +59,7 @@ func (r *Repository) Resolve(ctx context.Context, c *Catalog, s Selector, now ti
 		Point: Point{g.ID, found.revision, found.index}, Time: found.time, Newer: g.Newest.Revision - found.revision,
 	}
 	if until := g.Until(); Millis(s.Time.UnixMilli()) > until && found.index == g.Newest.Index {
-		res.Warnings = append(res.Warnings, fmt.Sprintf("the backups end at %s, so later changes are missing", until))
+		res.Warnings = append(res.Warnings, fmt.Sprintf("the backups end at %s; any later changes are missing", until))
 	}
 	res.Warnings = append(res.Warnings, c.leftBehind(g, s)...)
 	for _, p := range g.Problems[:min(len(g.Problems), maxReported)] {
@@ -394,8 +394,8 @@ func (r *Repository) atTime(ctx context.Context, g *Generation, at, now Millis) 
 		return stop{}, fmt.Errorf("%s is in a period whose changes are not in the backups; "+
 			"name the restore point before it, %s, or after it, %s", at, name(stops[found]), name(stops[found+1]))
 	case !endsChain[found] && stops[found].undatedUntil(stops[found+1], at):
-		return stop{}, fmt.Errorf("the backups do not show which changes had been made by %s, because no member was "+
-			"noting the time; name the restore point before that period, %s, or after it, %s",
+		return stop{}, fmt.Errorf("the backups do not show which changes had been made by %s, because the member that "+
+			"saved them did not know their times; name the restore point before that period, %s, or after it, %s",
 			at, name(stops[found]), name(stops[found+1]))
 	}
 	return stops[found], nil
@@ -403,7 +403,7 @@ func (r *Repository) atTime(ctx context.Context, g *Generation, at, now Millis) 
 
 // timeTolerance is how much older than the requested time the writes that a restore leaves out may be. Members
 // date their revisions once a second.
-const timeTolerance Millis = 3000
+const timeTolerance Millis = 2000
 
 // undatedUntil reports whether writes between s and the next stop may have been made well before the given time.
 func (s stop) undatedUntil(next stop, at Millis) bool {

@@ -113,6 +113,19 @@ func TestUndatedChanges(t *testing.T) {
 	wantError(t, "Resolve", err, before.String(), c.Point().String())
 }
 
+// TestChangesSavedAgain checks that the time of a new write is not applied to the older changes in the same file. A
+// member writes such a file when it replaces a lost one, whose times it has forgotten.
+func TestChangesSavedAgain(t *testing.T) {
+	f := newFixture(t, false)
+	c := f.start(1, 0, 0)
+	c.Write(3)
+	c.ForgetTimes()
+	c.Now = c.Now.Add(time.Hour)
+	logs(c, 1)
+	_, err := f.resolve(backup.Selector{Time: c.Now.Add(-time.Minute)})
+	wantError(t, "Resolve", err, "did not know their times")
+}
+
 // TestForgedSuccessor checks that a generation in plaintext cannot replace an encrypted one, whether or not the
 // operator remembers the key.
 func TestForgedSuccessor(t *testing.T) {

@@ -125,7 +125,9 @@ func (c *Cluster) Write(n int) {
 		c.index++
 		before := backup.MillisOf(c.Now)
 		c.Now = c.Now.Add(time.Second)
-		c.marks = append(c.marks, backup.Mark{Revision: revision, Time: backup.MillisOf(c.Now), After: before})
+		c.marks = append(c.marks, backup.Mark{
+			Revision: revision, Time: backup.MillisOf(c.Now), Previous: revision - 1, After: before,
+		})
 	}
 }
 

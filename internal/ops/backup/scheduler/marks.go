@@ -24,9 +24,10 @@ type marks struct {
 	current time.Time // the last time at which the cluster was known to be at the last revision; may be zero
 }
 
+// mark is a backup.Mark with monotonic clock readings.
 type mark struct {
-	revision    int64
-	after, time time.Time // see backup.Mark
+	revision, previous int64
+	after, time        time.Time
 }
 
 // note records that the store had reached a revision at the given time. If upToDate is set, the member has no reason
@@ -38,7 +39,7 @@ func (m *marks) note(revision int64, at time.Time, upToDate bool) {
 		if len(m.all) >= maxMarks {
 			m.thin()
 		}
-		m.all, m.last = append(m.all, mark{revision, m.current, at}), revision
+		m.all, m.last = append(m.all, mark{revision, m.last, m.current, at}), revision
 	}
 	// A process that was paused has not yet noticed that it is behind.
 	if upToDate && revision == m.last && (m.noted.IsZero() || at.Sub(m.noted) <= maxNotePause) {
@@ -51,7 +52,7 @@ func (m *marks) note(revision int64, at time.Time, upToDate bool) {
 func (m *marks) thin() {
 	for i := range maxMarks / 2 {
 		joined := m.all[2*i+1]
-		joined.after = m.all[2*i].after
+		joined.previous, joined.after = m.all[2*i].previous, m.all[2*i].after
 		m.all[i] = joined
 	}
 	m.all = m.all[:maxMarks/2]
@@ -70,7 +71,7 @@ func (m *marks) list() []backup.Mark {
 	defer m.mu.Unlock()
 	list := make([]backup.Mark, len(m.all))
 	for i, k := range m.all {
-		list[i] = backup.Mark{Revision: k.revision, Time: backup.MillisOf(k.time)}
+		list[i] = backup.Mark{Revision: k.revision, Previous: k.previous, Time: backup.MillisOf(k.time)}
 		if !k.after.IsZero() {
 			list[i].After = backup.MillisOf(k.after)
 		}

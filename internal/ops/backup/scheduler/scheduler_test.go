@@ -39,7 +39,11 @@ func TestMarksAfter(t *testing.T) {
 	m.note(6, at(4), false) // It is cut off.
 	m.note(6, at(60), true) // It was paused.
 	m.note(9, at(61), true)
-	want := []backup.Mark{{Revision: 5, Time: 1000}, {Revision: 6, Time: 2000}, {Revision: 9, Time: 61000, After: 3000}}
+	want := []backup.Mark{
+		{Revision: 5, Time: 1000},
+		{Revision: 6, Time: 2000, Previous: 5},
+		{Revision: 9, Time: 61000, Previous: 6, After: 3000},
+	}
 	if got := m.list(); !slices.Equal(got, want) {
 		t.Errorf("the marks are %+v, want %+v", got, want)
 	}
