@@ -127,6 +127,28 @@ func TestS3(t *testing.T) {
 	must(t, c.Check(t.Context(), backup.NewRepository(s, restore), c.Point()))
 }
 
+// TestArchivedObject checks that an object that S3 refuses to return does not make the repository unreadable.
+func TestArchivedObject(t *testing.T) {
+	b, s := newBucket(t)
+	r := backup.NewRepository(s, nil)
+	c := backuptest.NewCluster(t, 1).Connect(r)
+	c.Base()
+	name := c.Point().Generation.String() + "/log/archived"
+	_, err := s.Put(t.Context(), name, strings.NewReader("x"))
+	must(t, err)
+	b.setFault(func(w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		if strings.HasSuffix(r.URL.Path, name) {
+			return reject(w, http.StatusForbidden, "InvalidObjectState")
+		}
+		return w
+	})
+	g, err := r.Generation(t.Context(), 1)
+	must(t, errors.Join(err, c.Check(t.Context(), r, c.Point())))
+	if len(g.Problems) != 1 || g.Problems[0].Name != name {
+		t.Errorf("the problems are %v, want one that names %s", g.Err(), name)
+	}
+}
+
 // TestPermissions checks that Repository.CheckAccess names the missing permission.
 func TestPermissions(t *testing.T) {
 	b, s := newBucket(t)

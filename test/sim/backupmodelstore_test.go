@@ -222,7 +222,7 @@ func (m *backupModel) forge(disk *memfs.Mem) bool {
 	if err != nil {
 		return false
 	}
-	keys := backup.NewDigester()
+	keys := repo.NewDigester()
 	must(m.t, state.Content.Records(func(_ base.Revision, tombstone bool, payload []byte) bool {
 		var kv mvccpb.KeyValue
 		must(m.t, proto.Unmarshal(payload, &kv))

@@ -26,6 +26,8 @@ var secrets = []struct {
 	{"AGE-SECRET-KEY-", regexp.MustCompile(`(AGE-SECRET-KEY-)[A-Z0-9-]+`), "${1}" + Hidden},
 	// The key that signs backups.
 	{"keelson-signing-key:", regexp.MustCompile(`(keelson-signing-key: *)[A-Za-z0-9+/=]+`), "${1}" + Hidden},
+	// The key of the digests in backups.
+	{"keelson-digest-key:", regexp.MustCompile(`(keelson-digest-key: *)[A-Za-z0-9+/=]+`), "${1}" + Hidden},
 	// A private key in PEM format, with real or escaped line breaks.
 	{"PRIVATE KEY-----", regexp.MustCompile(`(-----BEGIN [A-Z ]*PRIVATE KEY-----)(?:[A-Za-z0-9+/=\s]|\\+[nr])+`),
 		"${1}" + Hidden},

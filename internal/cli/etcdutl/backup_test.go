@@ -138,7 +138,7 @@ func (f *backups) checkMember(dir string, revision, start int64, reason base.Gen
 	}
 	content, _, err := s.Content("3.7.0")
 	must(t, err)
-	if got, want := digestOf(t, content), f.digestAt(revision); got != want {
+	if got, want := f.digestOf(content), f.digestAt(revision); got != want {
 		t.Errorf("the member's keys have the digest %s, want %s as at revision %d", got, want, revision)
 	}
 }
@@ -147,20 +147,22 @@ func (f *backups) checkMember(dir string, revision, start int64, reason base.Gen
 func (f *backups) digestAt(revision int64) string {
 	f.t.Helper()
 	f.run(0, "not encrypted", "export", fmt.Sprintf("%s:%d", firstGeneration, revision), "-o", f.dir+"/export.db")
-	return digestOfFile(f.t, f.dir+"/export.db")
+	return f.digestOfFile(f.dir+"/export.db")
 }
 
-func digestOfFile(t *testing.T, name string) string {
+func (f *backups) digestOfFile(name string) string {
+	t := f.t
 	t.Helper()
 	db, err := etcddb.Read(vfs.OS{}, name)
 	must(t, err)
 	defer db.Close()
-	return digestOf(t, &db.Content)
+	return f.digestOf(&db.Content)
 }
 
-func digestOf(t *testing.T, c *etcddb.Content) string {
+func (f *backups) digestOf(c *etcddb.Content) string {
+	t := f.t
 	t.Helper()
-	d := backup.NewDigester()
+	d := f.writer.NewDigester()
 	must(t, c.Records(func(_ base.Revision, tombstone bool, payload []byte) bool {
 		var kv wire.KeyValueView
 		must(t, kv.UnmarshalWire(payload))
@@ -224,7 +226,7 @@ func TestBackupSelectors(t *testing.T) {
 	c.Log()
 	for _, args := range [][]string{{"--at", at}, {"--rev", "56"}, {"aaaa:56"}, {"aaaa", "--at", at}} {
 		f.run(0, at+"; 5 later revisions are left out", "export", append(args, "-o", f.dir+"/s.db")...)
-		if got := digestOfFile(t, f.dir+"/s.db"); got != want.Digest {
+		if got := f.digestOfFile(f.dir+"/s.db"); got != want.Digest {
 			t.Errorf("%q exported keys with the digest %s, want %s", args, got, want.Digest)
 		}
 	}

@@ -426,11 +426,12 @@ func (a planResult) lines() string {
 	text := texttable.Draw([]string{"SURVIVOR", "TERM", "INDEX", "REVISION", "DATA"}, rows) +
 		"WHAT MAY BE LOST\n  " + a.MayBeLost() + backups + "\nWHAT WILL HAPPEN\n  " + a.WillHappen() + "\n"
 	if a.file != "" {
-		text += fmt.Sprintf(
-			"Next, run this command on each survivor's machine, starting with %s:\n  etcdutl recover apply %s DATA-DIR\n",
-			a.Survivor.Name,
-			a.file,
-		)
+		command := "etcdutl recover apply " + a.file + " DATA-DIR"
+		if a.Backup != nil && a.Backup.Signed {
+			command += " --identity RESTORE-KEY"
+		}
+		text += fmt.Sprintf("Next, run this command on each survivor's machine, starting with %s:\n  %s\n",
+			a.Survivor.Name, command)
 	}
 	return text
 }

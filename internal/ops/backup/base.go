@@ -26,7 +26,8 @@ type Manifest struct {
 	// times, it is robust against a wrong clock; see Retention.Interval.
 	Age time.Duration `json:"age_ns"`
 
-	HashKV uint32 `json:"hash_kv"` // etcd's hash at Position.Revision and Position.CompactRevision
+	// HashKV is etcd's hash at the position. It is not stored, because it would let a reader confirm a guess at a value.
+	HashKV uint32 `json:"-"`
 	// EqualMembers of the cluster's Members had the same HashKV, counting the member that took the base.
 	EqualMembers int `json:"equal_members"`
 	Members      int `json:"members"`

@@ -126,6 +126,8 @@ func (s *bucketStore) failed(permission, name string, err error) error {
 	switch {
 	case e.Code == minio.NoSuchKey:
 		return &fs.PathError{Op: "get", Path: s.String() + "/" + name, Err: fs.ErrNotExist}
+	case e.Code == "InvalidObjectState":
+		return fmt.Errorf("%s: %w", s, errArchived)
 	case e.StatusCode == http.StatusForbidden && e.Code == minio.AccessDenied:
 		if c, cerr := s.credentials.GetWithContext(nil); cerr == nil && c.SignerType.IsAnonymous() {
 			err = errors.New(

@@ -241,6 +241,8 @@ func (r *Repository) collect(g *Generation, objects []Object, headers []scanned)
 		delete(unexplained, o.Name)
 		b.snapshot.Bytes = o.Bytes
 		switch {
+		case !b.Complete && g.Heartbeat != nil && g.Heartbeat.lists(b):
+			g.addProblem(path.Join(b.Name, manifestName), errors.New("it was replaced by an earlier version"))
 		case !b.Complete || !found && g.Heartbeat != nil && !g.Heartbeat.lists(b):
 			g.incomplete = append(g.incomplete, b)
 		case !found:

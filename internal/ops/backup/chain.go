@@ -121,10 +121,15 @@ func (g *Generation) logSince() Position {
 	if g.Heartbeat != nil && g.Heartbeat.LogSince.Index != 0 {
 		return g.Heartbeat.LogSince
 	}
-	if logs := g.liveLogs(); len(logs) > 0 {
-		return logs[0].From
+	logs := g.liveLogs()
+	switch {
+	case len(logs) == 0:
+		return Position{}
+	case g.Heartbeat != nil && g.Heartbeat.Tip.Index != 0 && g.Heartbeat.Tip.Index < logs[0].From.Index:
+		// A heartbeat is stored before the first log file, so this is an older one that was put back.
+		return g.Heartbeat.Tip
 	}
-	return Position{}
+	return logs[0].From
 }
 
 // findGaps finds the gaps. The stretches between bases that are kept beyond the retention period do not count.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -29,14 +30,19 @@ func (h keyHasher) id(key []byte) keyID {
 //
 // A Digester uses 20 to 40 bytes per live key. It is not safe for concurrent use.
 type Digester struct {
+	secret []byte // nil for a repository in plaintext
 	hasher keyHasher
 	live   map[keyID]uint32 // the hash of each live key's marshaled KeyValue
 	sum    uint64           // of the values in live
 }
 
-// NewDigester returns a Digester for an empty key space.
-func NewDigester() *Digester {
-	return &Digester{hasher: newKeyHasher(), live: map[keyID]uint32{}}
+// NewDigester returns a Digester for an empty key space. Its digests are valid only with the Repository's key.
+func (r *Repository) NewDigester() *Digester {
+	d := &Digester{hasher: newKeyHasher(), live: map[keyID]uint32{}}
+	if r.key != nil {
+		d.secret = r.key.digestKey
+	}
+	return d
 }
 
 // Add applies the next record, in revision order. The payload is the marshaled KeyValue. Add ignores records
@@ -59,11 +65,11 @@ func (d *Digester) Add(key []byte, tombstone bool, payload []byte) {
 // Keys returns the number of live keys.
 func (d *Digester) Keys() int { return len(d.live) }
 
-// Digest returns the digest of the current state. The sum is hashed once more because digests are stored in
-// plaintext, and the difference between two sums would let a reader confirm a guess at a value.
+// Digest returns the digest of the current state. It is keyed, because digests are stored in plaintext, and the
+// difference between two sums would let a reader confirm a guess at a value.
 func (d *Digester) Digest() string {
-	b := binary.LittleEndian.AppendUint64(nil, d.sum)
-	b = binary.LittleEndian.AppendUint64(b, uint64(len(d.live)))
-	digest := sha256.Sum256(b)
-	return hex.EncodeToString(digest[:16])
+	mac := hmac.New(sha256.New, d.secret)
+	mac.Write(binary.LittleEndian.AppendUint64(nil, d.sum))
+	mac.Write(binary.LittleEndian.AppendUint64(nil, uint64(len(d.live))))
+	return hex.EncodeToString(mac.Sum(nil)[:16])
 }

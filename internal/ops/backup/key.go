@@ -23,16 +23,22 @@ type Key struct {
 	signer     ed25519.PrivateKey
 	identities []age.Identity
 	verifiers  []ed25519.PublicKey // includes the keys from before each rotation
+	// digestKey keys the digests, which are stored in plaintext. It survives rotations, so that chains continue.
+	digestKey []byte
 }
 
-// These prefixes mark the lines with Ed25519 keys. Public keys are written as comments, so that the age program
-// accepts a restore key file.
+// These prefixes mark the lines that age does not know. Those that occur in a restore key file are written as
+// comments, so that the age program accepts the file.
 const (
 	signerPrefix   = "keelson-signing-key:"
 	verifierPrefix = "# keelson-verification-key:"
+	digestPrefix   = "# keelson-digest-key:"
 )
 
-const maxKeyFileBytes = 1 << 20
+const (
+	digestKeyBytes  = 32
+	maxKeyFileBytes = 1 << 20
+)
 
 // GenerateKeys returns the contents of a new member key file and of the matching restore key file. To rotate
 // keys, pass the restore key that is in use as previous; the new files can then still read the old backups.
@@ -47,22 +53,25 @@ func GenerateKeys(previous *Key) (member, restore []byte, err error) {
 		return nil, nil, err
 	}
 	all := Key{identities: []age.Identity{identity}, verifiers: []ed25519.PublicKey{public}}
+	all.digestKey = make([]byte, digestKeyBytes)
+	_, _ = rand.Read(all.digestKey) // It never fails.
 	if previous != nil {
+		all.digestKey = previous.digestKey
 		all.identities = append(all.identities, previous.identities...)
 		all.verifiers = append(all.verifiers, previous.verifiers...)
 	}
-	var verifiers []byte
+	common := fmt.Appendln(nil, digestPrefix, base64.StdEncoding.EncodeToString(all.digestKey))
 	for _, v := range all.verifiers {
-		verifiers = fmt.Appendln(verifiers, verifierPrefix, base64.StdEncoding.EncodeToString(v))
+		common = fmt.Appendln(common, verifierPrefix, base64.StdEncoding.EncodeToString(v))
 	}
 
 	member = fmt.Appendln(member, "# Keelson member key, for --backup-key. It signs backups but cannot decrypt them.")
-	member = append(member, verifiers...)
+	member = append(member, common...)
 	member = fmt.Appendln(member, signerPrefix, base64.StdEncoding.EncodeToString(private.Seed()))
 	member = fmt.Appendln(member, identity.Recipient())
 
 	restore = fmt.Appendln(restore, "# Keelson restore key, for --identity. The backups are useless without it.")
-	restore = append(restore, verifiers...)
+	restore = append(restore, common...)
 	for _, id := range all.identities {
 		restore = fmt.Appendln(restore, id)
 	}
@@ -78,7 +87,7 @@ func ReadMemberKey(fsys vfs.FS, name string) (*Key, error) {
 	case len(k.identities) > 0:
 		return nil, fmt.Errorf("%s can decrypt backups and does not belong on a member; "+
 			"use the member key from `etcdutl backup keygen`", name)
-	case k.signer == nil || len(k.recipients) == 0:
+	case k.signer == nil || len(k.recipients) == 0 || k.digestKey == nil:
 		return nil, fmt.Errorf("%s is not a member key; create one with `etcdutl backup keygen`", name)
 	}
 	k.verifiers = append(k.verifiers, k.signer.Public().(ed25519.PublicKey))
@@ -93,7 +102,7 @@ func ReadRestoreKey(fsys vfs.FS, name string) (*Key, error) {
 		return nil, err
 	case k.signer != nil:
 		return nil, fmt.Errorf("%s is a member key, which cannot decrypt backups; use the restore key", name)
-	case len(k.identities) == 0 || len(k.verifiers) == 0:
+	case len(k.identities) == 0 || len(k.verifiers) == 0 || k.digestKey == nil:
 		return nil, fmt.Errorf("%s is not a restore key from `etcdutl backup keygen`", name)
 	}
 	return k, nil
@@ -125,6 +134,12 @@ func (k *Key) parseLine(line string) error {
 			return err
 		}
 		k.verifiers = append(k.verifiers, b)
+	case strings.HasPrefix(line, digestPrefix):
+		b, err := decodeKey(line[len(digestPrefix):], digestKeyBytes)
+		if err != nil {
+			return err
+		}
+		k.digestKey = b
 	case line == "" || line[0] == '#':
 	case strings.HasPrefix(line, signerPrefix):
 		seed, err := decodeKey(line[len(signerPrefix):], ed25519.SeedSize)

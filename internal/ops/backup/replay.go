@@ -66,7 +66,7 @@ func (w localWriter) Write(b []byte) (int, error) {
 }
 
 func (p *replayer) digestBase(ctx context.Context, b *Base, db *etcddb.File) error {
-	p.keys, p.revision = NewDigester(), b.Position.Revision
+	p.keys, p.revision = p.repo.NewDigester(), b.Position.Revision
 	var failed error
 	var kv wire.KeyValueView
 	err := db.Records(func(rev base.Revision, tombstone bool, payload []byte) bool {

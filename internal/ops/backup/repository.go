@@ -57,6 +57,7 @@ func (e *DamagedError) Unwrap() error { return e.Err }
 var (
 	errMissing    = errors.New("it is missing")
 	errNotRegular = errors.New("it is not a regular file, or its path contains a symbolic link")
+	errArchived   = errors.New("it is in an archive storage class; restore it from there, or delete it")
 	errUnsigned   = errors.New("it is not signed, so it is either forged or was written without --backup-key")
 )
 
@@ -72,11 +73,14 @@ func (r *Repository) fetch(ctx context.Context, name string, read func(io.Reader
 	if errors.Is(err, fs.ErrNotExist) {
 		return &DamagedError{name, errMissing}
 	}
+	if errors.Is(err, errArchived) {
+		return &DamagedError{name, errArchived}
+	}
 	if errors.Is(err, vfs.ErrNotRegular) {
 		return &DamagedError{name, errNotRegular}
 	}
 	if err != nil {
-		return err
+		return fmt.Errorf("read %s: %w", safetext.Escape(name), err)
 	}
 	defer object.Close()
 	in := &objectReader{ctx: ctx, r: object}

@@ -167,6 +167,52 @@ func TestGap(t *testing.T) {
 	wantError(t, "Verify", f.verify(1), "between revision 4", "revision 13")
 }
 
+// TestReplayedObjects checks that putting back an older version of an object neither hides lost files nor makes a
+// member delete a base.
+func TestReplayedObjects(t *testing.T) {
+	f := newFixture(t, true)
+	versions := map[string][]byte{}
+	f.fail = func(_, name string) error {
+		if versions[name] == nil {
+			versions[name] = f.objects[name]
+		}
+		return nil
+	}
+	c := f.start(1, 0, 0)
+	logs(c, 2)
+	lost := f.names("/log/")
+	c.Base()
+	logs(c, 1)
+
+	hidden, heartbeat := f.clone(t), f.names("heartbeat")[0]
+	hidden.objects[heartbeat] = versions[heartbeat]
+	for _, name := range lost {
+		delete(hidden.objects, name)
+	}
+	wantError(t, "Verify with the first heartbeat", hidden.verify(1), "between revision 1")
+
+	manifest, snapshot := f.names("manifest")[0], f.names("snapshot")[0]
+	f.objects[manifest] = versions[manifest]
+	c.Connect(f.writer()).Base()
+	if f.objects[snapshot] == nil {
+		t.Error("a base was deleted because its incomplete manifest had been put back")
+	}
+	wantError(t, "Verify with an incomplete manifest", f.verify(1), "earlier version")
+}
+
+// TestDigestIsKeyed checks that nobody without a key can compute the digest of a guessed state.
+func TestDigestIsKeyed(t *testing.T) {
+	f := newFixture(t, true)
+	digest := func(r *backup.Repository) string { return r.NewDigester().Digest() }
+	want := digest(f.writer())
+	if got := digest(f.reader()); got != want {
+		t.Errorf("the restore key gives the digest %s, but the member key gives %s", got, want)
+	}
+	if digest(newFixture(t, false).writer()) == want || digest(newFixture(t, true).writer()) == want {
+		t.Errorf("the digest %s does not depend on the key", want)
+	}
+}
+
 // TestOpenWorksAroundDamage checks that a damaged base is replaced by an older one and the log files after it.
 func TestOpenWorksAroundDamage(t *testing.T) {
 	f := newFixture(t, true)

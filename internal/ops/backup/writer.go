@@ -165,6 +165,9 @@ func (r *Repository) describe(ctx context.Context, cfg WriterConfig) error {
 	return r.putHeader(ctx, path.Join(d.ID.String(), descriptionName), d)
 }
 
+// Repository returns the repository that w writes to.
+func (w *Writer) Repository() *Repository { return w.repo }
+
 // read returns the current content of the Writer's generation.
 func (w *Writer) read(ctx context.Context) (*Generation, error) {
 	g, err := w.repo.Generation(ctx, w.id)

@@ -217,7 +217,7 @@ func (c *Cluster) Position() backup.Position {
 	if c.index == c.Tip.Index {
 		return c.Tip
 	}
-	d := backup.NewDigester()
+	d := c.Writer.Repository().NewDigester()
 	for _, r := range c.retained(c.Revision(), c.compacted) {
 		d.Add(r.Key, r.Tombstone, r.KV)
 	}

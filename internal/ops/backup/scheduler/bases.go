@@ -164,7 +164,7 @@ func (d *duty) startBase(ctx context.Context, s *snapshot) error {
 		var b *backup.Base
 		members, err := d.compare(ctx, s.view.Revision())
 		if err == nil && startsChain {
-			keys, _, err = digestAll(ctx, s.view)
+			keys, _, err = d.digestAll(ctx, s.view)
 			position = d.position(s, keys)
 		}
 		if err == nil {

@@ -116,7 +116,7 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 	defer s.view.Release()
 
 	last, _ := g.LastChain()
-	keys, digests, err := digestAll(ctx, s.view, last.End.Revision, g.Newest.Revision)
+	keys, digests, err := m.digestAll(ctx, s.view, last.End.Revision, g.Newest.Revision)
 	if err != nil {
 		return nil, err
 	}
@@ -178,8 +178,12 @@ func (m *Manager) judge(k known, s *snapshot, digests map[int64]string) verdict 
 }
 
 // digestAll reads all keys. It also returns the digests at those of the given revisions that the view still has.
-func digestAll(ctx context.Context, v *mvcc.View, revisions ...int64) (*backup.Digester, map[int64]string, error) {
-	keys, digests := backup.NewDigester(), map[int64]string{}
+func (m *Manager) digestAll(
+	ctx context.Context,
+	v *mvcc.View,
+	revisions ...int64,
+) (*backup.Digester, map[int64]string, error) {
+	keys, digests := m.repo.NewDigester(), map[int64]string{}
 	var last int64
 	// reach is called before the first record of a revision is added.
 	reach := func(next int64) {
