@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -68,28 +69,28 @@ func TestMembersWithOtherData(t *testing.T) {
 		members[i] = newMember(t, filepath.Join(t.TempDir(), "data"))
 		initial = append(initial, fmt.Sprintf("m%d=http://%s", i, members[i].peerAddr))
 	}
-	for i, m := range members {
-		file := right
-		if i == 2 {
-			file = wrong
-		}
-		cmd := exec.Command(
-			filepath.Join(harness.BinDir(), "etcdutl"),
-			"snapshot",
-			"restore",
-			file,
-			"--name",
-			fmt.Sprintf("m%d", i),
-			"--data-dir",
-			m.dir,
-			"--initial-cluster",
-			strings.Join(initial, ","),
-			"--initial-advertise-peer-urls",
-			"http://"+m.peerAddr,
-		)
+	restore := func(i int, file, dir string) {
+		cmd := exec.Command(filepath.Join(harness.BinDir(), "etcdutl"), "snapshot", "restore", file,
+			"--name", fmt.Sprintf("m%d", i), "--data-dir", dir, "--initial-cluster", strings.Join(initial, ","),
+			"--initial-advertise-peer-urls", "http://"+members[i].peerAddr)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%s failed: %v\n%s", cmd, err, out)
 		}
+	}
+	restore(0, right, members[0].dir)
+	restore(1, right, members[1].dir)
+	restore(2, wrong, members[2].dir)
+	// The raft log records which data was restored. With the right log, the others accept the third member, and only
+	// its data is wrong.
+	spare := filepath.Join(t.TempDir(), "data")
+	restore(2, right, spare)
+	for _, name := range []string{"member/wal", "member/snap/raftlog.mark"} {
+		replaced := filepath.Join(members[2].dir, name)
+		if err := errors.Join(os.RemoveAll(replaced), os.Rename(filepath.Join(spare, name), replaced)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i, m := range members {
 		m.args = []string{
 			fmt.Sprintf("--name=m%d", i),
 			"--initial-cluster=" + strings.Join(initial, ","),

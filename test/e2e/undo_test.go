@@ -182,6 +182,12 @@ func TestUndoFromBackup(t *testing.T) {
 	u.ok("undo shop/color --rev "+blue+yes, "in the backup "+point[:16])
 	u.has("shop/color", "blue")
 	u.fails("undo shop/color --ago 1h"+yes, "only since")
+
+	// The restored generation's base has a record without a key, which the empty prefix must not select.
+	u.ok("backup now --wait", "backed up")
+	u.write("put shop/new 1")
+	harness.Run(t, "etcdctl", "undo", "--prefix", "", "--from", "latest", "--identity", restoreKey, "--yes",
+		"--endpoints", u.ClientURL())
 }
 
 func (u undoer) putFrom(key, value string) {

@@ -32,7 +32,7 @@ type undoFlags struct {
 func (c *ctl) undoCommand() *cobra.Command {
 	var f undoFlags
 	cmd := &cobra.Command{
-		Use:   "undo [options] (<key> | --prefix <prefix> | --namespace <name>)",
+		Use:   "undo (<key> | --prefix <prefix> | --namespace <name>)",
 		Short: "Restores keys that were deleted or changed",
 		Long: `Restores a key, a prefix or a Kubernetes namespace to an earlier state. It reads
 the cluster's history if it can, and the automatic backups if it must. It shows
