@@ -180,7 +180,7 @@ func HideSecrets(args []string) []string {
 	for i, arg := range args {
 		shown[i] = shownValue(previous, arg)
 		// The shell splits an unquoted backup key file into words, which separates the key from its label.
-		if i > 0 && strings.HasSuffix(args[i-1], "keelson-signing-key:") {
+		if i > 0 && isBackupKeyLabel(args[i-1]) {
 			shown[i] = hidden
 		}
 		previous = ""
@@ -275,4 +275,9 @@ func (p *parser) checkUnusedEnv(used, onCommandLine map[string]bool) *Note {
 		}
 	}
 	return nil
+}
+
+// isBackupKeyLabel reports whether an argument ends with the label of a secret in a backup key file.
+func isBackupKeyLabel(arg string) bool {
+	return strings.HasSuffix(arg, "keelson-signing-key:") || strings.HasSuffix(arg, "keelson-digest-key:")
 }

@@ -58,6 +58,7 @@ func (c confined) at(op, name string, call func(root *os.Root, rel string) error
 		return err
 	}
 	err = call(root, rel)
+	//nolint:errorlint // Only an error that comes straight from os.Root has a path relative to the root.
 	if p, ok := err.(*fs.PathError); ok && !filepath.IsAbs(p.Path) {
 		return PathError(op, name, p.Err)
 	}

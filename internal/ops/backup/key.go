@@ -120,7 +120,7 @@ func readKey(fsys vfs.FS, name string) (*Key, error) {
 	for i, line := range bytes.Split(text, []byte("\n")) {
 		if err := k.parseLine(strings.TrimSpace(string(line))); err != nil {
 			// The parser's error might quote a secret.
-			return nil, fmt.Errorf("%s: line %d is not a key written by `etcdutl backup keygen`", name, i+1)
+			return nil, fmt.Errorf("%s: line %d does not belong in a file from `etcdutl backup keygen`", name, i+1)
 		}
 	}
 	return k, nil
@@ -145,6 +145,9 @@ func (k *Key) parseLine(line string) error {
 		seed, err := decodeKey(line[len(signerPrefix):], ed25519.SeedSize)
 		if err != nil {
 			return err
+		}
+		if k.signer != nil {
+			return errors.New("second signing key")
 		}
 		k.signer = ed25519.NewKeyFromSeed(seed)
 	case strings.HasPrefix(line, "age1"):

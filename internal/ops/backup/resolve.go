@@ -237,6 +237,12 @@ func (g *Generation) checkEnd() error {
 			doubts = append(doubts, p.DamagedError)
 		}
 	}
+	for _, c := range g.Chains {
+		if c.End.Revision > last.End.Revision {
+			return fmt.Errorf("the backups contradict each other, because %s is later than %s but has a lower revision; "+
+				"run `etcdutl backup verify`, and name the restore point that you want", g.PointAt(last.End), g.PointAt(c.End))
+		}
+	}
 	advice := fmt.Sprintf("the last restore point before the gap is %s (%s); name it to restore it anyway",
 		g.PointAt(last.End), last.End.Time)
 	switch beyond := g.Newest.Revision - last.End.Revision; {

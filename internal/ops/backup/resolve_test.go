@@ -79,6 +79,21 @@ func TestSilenceDoesNotSupersede(t *testing.T) {
 	}
 }
 
+// TestRevisionGoesBack checks that "latest" does not accept a later base with a lower revision.
+func TestRevisionGoesBack(t *testing.T) {
+	f := newFixture(t, false)
+	c := f.start(1, 0, 0)
+	logs(c, 1)
+	other := backuptest.NewCluster(t, 2)
+	for range 100 {
+		other.Grant()
+	}
+	other.Writer = c.Writer
+	other.Base()
+	_, err := f.resolve(backup.Selector{})
+	wantError(t, "Resolve", err, "contradict", c.Point().String())
+}
+
 // TestLateFork checks that the abandoned history is not taken for the time between a rollback and its discovery.
 func TestLateFork(t *testing.T) {
 	f := newFixture(t, false)
