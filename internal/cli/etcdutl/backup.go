@@ -192,7 +192,15 @@ func (u *utl) withState(
 	for _, damage := range s.Skipped {
 		u.warnf("%v; the same state was rebuilt from other files", damage)
 	}
-	err = use(s)
+	next, err := r.UsersChangeAfter(ctx, s)
+	if next != nil {
+		later := backup.Point{Generation: p.Generation, Revision: next.To.Revision, Index: next.To.Index}
+		u.warnf("users, roles or authentication changed between %s and %s, and this restore point has them as they "+
+			"were before; check them in the restored cluster, or restore %s instead", next.From.Time, next.To.Time, later)
+	}
+	if err == nil {
+		err = use(s)
+	}
 	return errors.Join(err, s.Close())
 }
 

@@ -147,7 +147,7 @@ func (f *backups) checkMember(dir string, revision, start int64, reason base.Gen
 func (f *backups) digestAt(revision int64) string {
 	f.t.Helper()
 	f.run(0, "not encrypted", "export", fmt.Sprintf("%s:%d", firstGeneration, revision), "-o", f.dir+"/export.db")
-	return f.digestOfFile(f.dir+"/export.db")
+	return f.digestOfFile(f.dir + "/export.db")
 }
 
 func (f *backups) digestOfFile(name string) string {
@@ -226,7 +226,7 @@ func TestBackupSelectors(t *testing.T) {
 	c.Log()
 	for _, args := range [][]string{{"--at", at}, {"--rev", "56"}, {"aaaa:56"}, {"aaaa", "--at", at}} {
 		f.run(0, at+"; 5 later revisions are left out", "export", append(args, "-o", f.dir+"/s.db")...)
-		if got := f.digestOfFile(f.dir+"/s.db"); got != want.Digest {
+		if got := f.digestOfFile(f.dir + "/s.db"); got != want.Digest {
 			t.Errorf("%q exported keys with the digest %s, want %s", args, got, want.Digest)
 		}
 	}

@@ -400,9 +400,13 @@ func (r *Repository) atTime(ctx context.Context, g *Generation, at, now Millis) 
 		return stop{}, fmt.Errorf("%s is in a period whose changes are not in the backups; "+
 			"name the restore point before it, %s, or after it, %s", at, name(stops[found]), name(stops[found+1]))
 	case !endsChain[found] && stops[found].undatedUntil(stops[found+1], at):
+		after := stops[found+1]
+		if !endsChain[found+1] && stops[found+2].revision == after.revision {
+			after = stops[found+2] // It has the same keys, and newer users and leases.
+		}
 		return stop{}, fmt.Errorf("the backups do not show which changes had been made by %s, because the member that "+
 			"saved them did not know their times; name the restore point before that period, %s, or after it, %s",
-			at, name(stops[found]), name(stops[found+1]))
+			at, name(stops[found]), name(after))
 	}
 	return stops[found], nil
 }

@@ -90,6 +90,27 @@ func TestChangesWithoutRevisions(t *testing.T) {
 	}
 }
 
+// TestUsersChangeAfter checks that a restore can tell whether its users may be older than its keys.
+func TestUsersChangeAfter(t *testing.T) {
+	f := newFixture(t, true)
+	c := f.start(1, 0, 0)
+	first := c.Point()
+	logs(c, 1)
+	before := c.Point()
+	c.AddRole("reader")
+	logs(c, 1)
+	within := backup.Point{Generation: 1, Revision: before.Revision + 2, Index: before.Index}
+	for p, want := range map[backup.Point]bool{first: false, before: true, within: true, c.Point(): false} {
+		s, err := f.reader().Open(t.Context(), p, memfs.NewMem(), "scratch")
+		must(t, err)
+		next, err := f.reader().UsersChangeAfter(t.Context(), s)
+		if (next != nil) != want || err != nil {
+			t.Errorf("UsersChangeAfter(%v) = %+v, %v; want a segment: %v", p, next, err, want)
+		}
+		must(t, s.Close())
+	}
+}
+
 // TestTampering changes each object in several ways. Verify must notice every change, and a restore must either
 // fail or return the right state.
 func TestTampering(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -22,6 +23,7 @@ import (
 	"keelson/internal/ops/backup"
 	"keelson/internal/state"
 	"keelson/internal/state/alarm"
+	"keelson/internal/state/auth"
 	"keelson/internal/state/lease"
 	"keelson/internal/state/membership"
 	"keelson/internal/state/transfer"
@@ -70,6 +72,7 @@ type Cluster struct {
 	records   [][]revlog.Record // by revision
 	marks     []backup.Mark
 	compacted int64
+	users     []byte // the auth section of a checkpoint
 	leases    *lease.Store
 }
 
@@ -152,6 +155,15 @@ func (c *Cluster) Grant() base.LeaseID {
 	return id
 }
 
+// AddRole creates a role. Roles must be added in the order of their names.
+func (c *Cluster) AddRole(name string) {
+	role, err := proto.Marshal(&authpb.Role{Name: []byte(name)})
+	must(c.t, err)
+	c.users, err = auth.AppendEntry(c.users, auth.Entry{Bucket: "authRoles", Key: []byte(name), Value: role})
+	must(c.t, err)
+	c.index++
+}
+
 // Compact compacts the history at the given revision.
 func (c *Cluster) Compact(revision int64) {
 	c.compacted = revision
@@ -208,6 +220,7 @@ func (c *Cluster) checkpoint() *checkpoint.Checkpoint {
 			{Name: state.SectionLeases, Data: c.leases.AppendTo(nil)},
 			{Name: state.SectionMembers, Data: encoded},
 			{Name: state.SectionAlarms, Data: alarms.AppendTo(nil)},
+			{Name: state.SectionAuth, Data: c.users},
 		},
 	}
 }
