@@ -33,6 +33,12 @@ func (u *utl) addBackup(
 	if r.catalog.Find(id) == nil {
 		return fmt.Errorf("%s has no backups of the survivors' generation, %s; %s", r, id, advice)
 	}
+	for _, g := range r.catalog.Generations {
+		if g.Description != nil && g.Description.Parent == id {
+			u.warnf("generation %s was started from the survivors' generation and has backups until %s. If it replaced "+
+				"this cluster, the survivors are out of date; use `etcdutl backup restore` instead", g.ID, g.Until())
+		}
+	}
 	found, err := u.resolve(ctx, r, backup.Selector{Generation: id.String()})
 	if errors.Is(err, backup.ErrKeyNeeded) {
 		return err

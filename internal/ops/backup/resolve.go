@@ -70,20 +70,29 @@ func (r *Repository) Resolve(ctx context.Context, c *Catalog, s Selector, now ti
 
 func isUnverified(g *Generation) bool { return g.Unverified }
 
-// leftBehind returns a warning if the selector chose g over a parent that had more revisions than g started with.
-// That is intended after a rollback, but it is also how a drill on production's addresses would look.
+// leftBehind returns warnings about the writes that the selector passed over when it chose g: those that g's parent
+// made after the branch, and those of other generations that g has superseded. That is intended after a rollback, but
+// it is also how a drill on production's addresses, or a recovery from an outdated disk, would look.
 func (c *Catalog) leftBehind(g *Generation, s Selector) []string {
-	parent := c.Find(g.parent())
-	if parent == nil || s.Generation != "" || s.Revision != 0 || s.Within != 0 {
+	if g.Description == nil || s.Generation != "" || s.Revision != 0 || s.Within != 0 {
 		return nil
 	}
-	more := parent.Newest.Revision - g.Description.BranchRevision
-	if more <= 0 || g.Description.BranchRevision == 0 {
-		return nil
+	var warnings []string
+	branch := g.Description.BranchRevision
+	if parent := c.Find(g.parent()); parent != nil && branch != 0 && parent.Newest.Revision > branch {
+		warnings = append(warnings, fmt.Sprintf("generation %s was restored from revision %d of generation %s, "+
+			"so it does not include the %d later revisions of that generation",
+			g.ID, branch, parent.ID, parent.Newest.Revision-branch))
 	}
-	return []string{fmt.Sprintf("generation %s was restored from revision %d of generation %s, "+
-		"so it does not include the %d later revisions of that generation",
-		g.ID, g.Description.BranchRevision, parent.ID, more)}
+	lineage := c.lineage(g.ID)
+	for _, other := range c.Generations {
+		if len(warnings) < maxReported && len(other.liveLogs()) > 0 && !slices.Contains(lineage, other) &&
+			c.supersededAmong(other, lineage) != nil {
+			warnings = append(warnings, fmt.Sprintf("generation %s does not include the writes of generation %s, "+
+				"which ran before it, until %s", g.ID, other.ID, other.Until()))
+		}
+	}
+	return warnings
 }
 
 // choose returns the generation that a selector stands for.

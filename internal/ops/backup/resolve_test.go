@@ -33,6 +33,9 @@ func TestLatestGeneration(t *testing.T) {
 	third := f.start(3, 1, 2*time.Hour)
 	logs(third, 1)
 	want(backup.Selector{}, 3)
+	if res, _ := f.resolve(backup.Selector{}); !strings.Contains(strings.Join(res.Warnings, ""), "0000000000000002") {
+		t.Errorf("the warnings for latest are %q, want one about the writes of generation 2", res.Warnings)
+	}
 	want(backup.Selector{Time: backuptest.Start.Add(time.Minute)}, 1)
 	want(backup.Selector{Time: backuptest.Start.Add(61 * time.Minute)}, 2)
 	want(backup.Selector{Time: backuptest.Start.Add(61 * time.Minute), Within: 3}, 2)
