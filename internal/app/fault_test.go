@@ -409,6 +409,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 	if !errors.Is(err, errs.ErrNoSpace) {
 		t.Fatalf("after %d writes: got error %v, want ErrNoSpace", stored, err)
 	}
+	stored-- // The last write was rejected. Deleting its key alone would leave no new revision to compact.
 	all := &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
 	for _, r := range []request{
 		{wire.KindDeleteRange, all},
