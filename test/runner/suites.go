@@ -44,7 +44,7 @@ var allSuites = []suite{
 		prepare: withEtcd(etcd35, etcd36, etcd37),
 	},
 	{name: "sim", args: []string{"./test/sim"}},
-	{name: "e2e", args: []string{"./test/e2e"}},
+	{name: "e2e", args: []string{"./test/e2e"}, prepare: withEtcd(etcd35, etcd36, etcd37)},
 	{name: "transport", dir: "test/transport", args: []string{"./..."}, prepare: withEtcd(etcd37)},
 	{name: "upgrade", dir: "test/etcd35", args: []string{"-count=1", "./..."}},
 	{name: "console", dir: "test/console", args: []string{"./..."}, prepare: withEtcd(etcd37)},
