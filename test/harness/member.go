@@ -23,7 +23,7 @@ func FreeAddr(t testing.TB) string {
 }
 
 // A Member is a server's identity, addresses and data directory, together with the process that serves them.
-// A test may change the fields whenever the member is stopped; they take effect at the next start.
+// A test may change the fields whenever the member is stopped; they take effect at the next startup.
 type Member struct {
 	Name       string
 	Dir        string // the data directory

@@ -135,7 +135,7 @@ func (l *line) explain(got modelData, revision int64, index base.Index, at time.
 	return fmt.Errorf("at that index and no later revision, the cluster had the stores [%s]", strings.Join(had, " or "))
 }
 
-// put applies a put to the state, whose revision must already be that of the put.
+// put applies a put to the state, whose revision must already equal the put's.
 func (s *modelState) put(key, value string, lease int64) {
 	k, exists := s.keys[key]
 	if !exists {

@@ -159,7 +159,7 @@ func readData(r *bufio.Reader, buf []byte, n int) ([]byte, error) {
 		if _, err := r.Peek(min(n, r.Size())); err != nil {
 			return nil, err
 		}
-		// The spare room keeps a series of slowly growing items from allocating each time.
+		// Spare capacity keeps a series of slowly growing items from allocating each time.
 		buf = make([]byte, n, n+min(n/4, 16<<20))
 	}
 	_, err := io.ReadFull(r, buf[:n])

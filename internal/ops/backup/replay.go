@@ -26,7 +26,7 @@ type replayer struct {
 	// are nil if they have not changed, and have no records. Either function may be nil.
 	onRecord  func(it item, kv *wire.KeyValueView) error
 	onSegment func(s Segment, stores *etcddb.Content)
-	// onRevision, if not nil, is called whenever the digest is that of a complete revision.
+	// onRevision, if not nil, is called whenever all records of a revision have been applied.
 	onRevision func()
 }
 
@@ -84,7 +84,7 @@ func (p *replayer) digestBase(ctx context.Context, b *Base, db *etcddb.File) err
 	return p.reached(b.Position)
 }
 
-// reached checks that the replayed keys are those of the position.
+// reached checks that the replayed keys match the position's digest.
 func (p *replayer) reached(at Position) error {
 	if got := p.keys.Digest(); got != at.Digest {
 		return fmt.Errorf("at revision %d the restored keys have the digest %s, but the cluster's had %s",

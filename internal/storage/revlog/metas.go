@@ -180,7 +180,7 @@ func (r *metaReader) fromSegment(src *source, dead *marks, feed chan<- metaItem)
 	return nil
 }
 
-// batch returns an empty batch. It reuses a recycled batch, or allocates room for up to the given number of Metas.
+// batch returns an empty batch. It reuses a recycled batch, or allocates space for up to the given number of Metas.
 func (r *metaReader) batch(want int64) []Meta {
 	select {
 	case b := <-r.free:

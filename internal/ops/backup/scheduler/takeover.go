@@ -157,7 +157,7 @@ func (m *Manager) peerURLs() []string {
 	return urls
 }
 
-// judge decides whether a position is in the history that led to s. The digests are those of that history.
+// judge decides whether a position is in the history that led to s. The digests come from that history.
 func (m *Manager) judge(k known, s *snapshot, digests map[int64]string) verdict {
 	p := k.position
 	if p.Index == 0 {
@@ -177,7 +177,7 @@ func (m *Manager) judge(k known, s *snapshot, digests map[int64]string) verdict 
 	return unprovable
 }
 
-// digestAll reads all keys. It also returns the digests at those of the given revisions that the view still has.
+// digestAll reads all keys. It also returns the digest at each given revision that the view still has.
 func (m *Manager) digestAll(
 	ctx context.Context,
 	v *mvcc.View,
