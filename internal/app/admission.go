@@ -38,7 +38,7 @@ func (m *Member) runAdmission(ctx context.Context) {
 	var due time.Time
 	m.eachSecond(ctx, func() {
 		if start := m.out.Clock.Now(); !start.Before(due) {
-			m.Server.CountLimitedSizes(ctx)
+			m.Server.Limits.CountSizes(ctx)
 			due = start.Add(m.out.Clock.Now().Sub(start) * sizeShare)
 		}
 	})

@@ -14,7 +14,7 @@ import (
 	"keelson/internal/frontend/console"
 	"keelson/internal/frontend/console/hosted"
 	"keelson/internal/frontend/httpserver"
-	"keelson/internal/server"
+	"keelson/internal/server/caller"
 	"keelson/internal/state/membership"
 )
 
@@ -27,7 +27,8 @@ const (
 
 // webConsole is a node's web console. It also serves the calls that other members' consoles relay to this node.
 type webConsole struct {
-	server  *server.Server
+	ready   <-chan struct{}
+	callers *caller.Resolver
 	host    *hosted.Host
 	handler *console.Console // nil without --listen-console-urls
 }
@@ -35,7 +36,7 @@ type webConsole struct {
 // newConsole creates the console. It cannot make calls until buildGRPC has run.
 func (n *Node) newConsole() *webConsole {
 	m := n.member
-	c := &webConsole{server: m.Server, host: &hosted.Host{
+	c := &webConsole{ready: m.Server.Ready(), callers: m.Server.Callers(), host: &hosted.Host{
 		Config: n.cfg, TLS: n.tls.client,
 		Calls: &hosted.Calls{
 			MemberID: m.ID(), ClusterID: m.r.clusterID, Members: m.r.machine.Members.All, Auth: m.r.machine.Auth,
@@ -97,7 +98,7 @@ func (n *Node) serveConsole() error {
 // served even if this member runs without --listen-console-urls.
 func (c *webConsole) serveRelay(w http.ResponseWriter, r *http.Request, from membership.Member) {
 	select {
-	case <-c.server.Ready():
+	case <-c.ready:
 		c.host.Calls.ServeRelay(w, r, from)
 	default:
 		http.Error(w, "the member is starting", http.StatusServiceUnavailable)
@@ -109,7 +110,7 @@ func (c *webConsole) ConsoleCode(
 	ctx context.Context,
 	_ *keelsonv1.ConsoleCodeRequest,
 ) (*keelsonv1.ConsoleCodeResponse, error) {
-	who, err := c.server.KnownCaller(ctx)
+	who, err := c.callers.Known(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -91,7 +91,7 @@ func cutPower(t *testing.T, seed uint64) {
 				t.Fatalf("seed %d life %d request %d, %v: got %v, want %v", seed, life, i, q, err, want)
 			}
 			if i%90 == 89 {
-				_, err := m.Server.Defragment(t.Context(), &pb.DefragmentRequest{})
+				_, err := m.Server.Maintenance.Defragment(t.Context(), &pb.DefragmentRequest{})
 				must(t, err)
 			}
 		}
@@ -252,7 +252,7 @@ func TestKillThenPowerCut(t *testing.T) {
 			if i%20 == 19 {
 				_, err := request{wire.KindCompaction, &pb.CompactionRequest{Revision: rev}}.send(t.Context(), t, m)
 				must(t, err)
-				_, err = m.Server.Defragment(t.Context(), &pb.DefragmentRequest{})
+				_, err = m.Server.Maintenance.Defragment(t.Context(), &pb.DefragmentRequest{})
 				must(t, err)
 			}
 		}
@@ -261,7 +261,7 @@ func TestKillThenPowerCut(t *testing.T) {
 			t.Run(fmt.Sprint(c.name, ", step ", f.step, ", ", f.call), func(t *testing.T) {
 				m := startSized(t, f.disk, smallSizes, c.adjust)
 				for _, a := range m.Server.Alarms() { // etcd's files have an active alarm
-					_, err := m.Server.Alarm(
+					_, err := m.Server.Maintenance.Alarm(
 						t.Context(),
 						&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: uint64(a.Member), Alarm: pb.AlarmType_NOSPACE},
 					)

@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
-	"keelson/internal/server"
+	"keelson/internal/frontend/rpc"
 )
 
 // defragAtStart defragments in the background if that would free at least the configured threshold. Unlike
@@ -41,7 +41,7 @@ func (m *Member) defragAtStart() {
 // notServingWhileDefragmenting reports NOT_SERVING to load balancers during a defragmentation (the
 // feature gate StopGRPCServiceOnDefrag). Requests are still served.
 type notServingWhileDefragmenting struct {
-	*server.Server
+	rpc.Maintenance
 	health *grpcHealth
 }
 
@@ -51,5 +51,5 @@ func (a notServingWhileDefragmenting) Defragment(
 ) (*pb.DefragmentResponse, error) {
 	a.health.addDefragmentations(1)
 	defer a.health.addDefragmentations(-1)
-	return a.Server.Defragment(ctx, r)
+	return a.Maintenance.Defragment(ctx, r)
 }

@@ -91,7 +91,7 @@ func (r *recovered) files(fsys vfs.FS) vfs.FS { return encryption.FS{FS: fsys, K
 func (m *Member) runEncryption(ctx context.Context) {
 	m.Conversion = reencrypt.New(reencrypt.Config{
 		MemberID: m.r.memberID, Ring: m.r.ring, FS: m.out.FS, Dirs: datadir.Of(path.Dir(m.r.memberDir), m.cfg.WALDir),
-		Clock: m.out.Clock, Logger: m.out.Logger, Reclaim: m.reclaimOutdated, CheckRoot: m.Server.CheckRoot,
+		Clock: m.out.Clock, Logger: m.out.Logger, Reclaim: m.reclaimOutdated, CheckRoot: m.Server.Callers().CheckRoot,
 		Checkpoint: m.Server.TakeCheckpoint,
 	})
 	if m.r.ring == nil {

@@ -112,9 +112,9 @@ func useEverything(t *testing.T, m *Member, life int) {
 		must(t, err)
 	}
 	do(wire.KindCompaction, &pb.CompactionRequest{Revision: m.Server.Header().Revision - 30, Physical: true})
-	_, err := m.Server.Defragment(t.Context(), &pb.DefragmentRequest{})
+	_, err := m.Server.Maintenance.Defragment(t.Context(), &pb.DefragmentRequest{})
 	must(t, err)
-	must(t, m.Server.Snapshot(t.Context(), &pb.SnapshotRequest{}, func(*pb.SnapshotResponse) error { return nil }))
+	must(t, m.Server.Maintenance.Snapshot(t.Context(), &pb.SnapshotRequest{}, func(*pb.SnapshotResponse) error { return nil }))
 }
 
 // TestNothingIsPlaintext checks that no key, value, user name or role name is ever written to a file in

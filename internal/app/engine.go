@@ -16,8 +16,8 @@ import (
 	"keelson/internal/frontend/httpserver"
 	"keelson/internal/frontend/rpc"
 	"keelson/internal/ops/reencrypt"
-	"keelson/internal/server"
 	"keelson/internal/server/caller"
+	"keelson/internal/server/opssvc"
 	"keelson/internal/state/watch"
 )
 
@@ -26,19 +26,19 @@ func (n *Node) buildGRPC() {
 	s := n.member.Server
 	n.health = newGRPCHealth(s.Health.Unfit)
 	who := activity{n.member}
-	var maintenance rpc.Maintenance = s
+	var maintenance rpc.Maintenance = s.Maintenance
 	if n.cfg.Gates.Enabled(config.GateStopGRPCServiceOnDefrag) {
-		maintenance = notServingWhileDefragmenting{s, n.health}
+		maintenance = notServingWhileDefragmenting{s.Maintenance, n.health}
 	}
 	deps := rpc.Deps{
 		KV:          s,
 		Async:       s,
 		Lease:       s.Leases,
-		Watch:       watches{n.member.hub, s},
+		Watch:       watches{n.member.hub, s.Callers()},
 		Cluster:     s.Cluster,
 		Maintenance: maintenance,
 		Versions:    s.Versions,
-		Operations:  operations{n.console, n.member.Conversion, n.member.Backups, n.member.Scrub, s, who},
+		Operations:  operations{n.console, n.member.Conversion, n.member.Backups, n.member.Scrub, s.Operations, who},
 		Auth:        s.Users,
 		Info:        s,
 		Quota:       s.Space,
@@ -51,8 +51,8 @@ func (n *Node) buildGRPC() {
 			Limit:    n.cfg.Warn.UnaryRequest,
 			HideKeys: !n.cfg.LogKeys,
 		},
-		User:       s.User,
-		LimitWatch: s.LimitWatch,
+		User:       s.Callers().Name,
+		LimitWatch: s.Limits.ChargeWatch,
 		Guard:      n.out.Metrics.Guard,
 	}
 	c := grpcserver.Config{
@@ -90,7 +90,7 @@ type operations struct {
 	*reencrypt.Manager
 	backups
 	scrubbing
-	keys
+	*opssvc.Service
 	activity
 }
 
@@ -106,13 +106,6 @@ type backups interface {
 type scrubbing interface {
 	ScrubStatus(context.Context, *keelsonv1.ScrubStatusRequest) (*keelsonv1.ScrubStatusResponse, error)
 	ScrubNow(context.Context, *keelsonv1.ScrubNowRequest) (*keelsonv1.ScrubNowResponse, error)
-}
-
-type keys interface {
-	RevisionAt(context.Context, *keelsonv1.RevisionAtRequest) (*keelsonv1.RevisionAtResponse, error)
-	Admission(context.Context, *keelsonv1.AdmissionRequest) (*keelsonv1.AdmissionResponse, error)
-	History(context.Context, *keelsonv1.HistoryRequest) (*keelsonv1.HistoryResponse, error)
-	Usage(context.Context, *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error)
 }
 
 // connInfo returns the identity that handlers see for a connection: the client's certificate, or the console user.
@@ -144,18 +137,18 @@ func (n *Node) stopGRPC() {
 	}
 }
 
-// watches opens watch streams on the hub. The server checks permissions.
+// watches opens watch streams on the hub.
 type watches struct {
-	hub *watch.Hub
-	s   *server.Server
+	hub     *watch.Hub
+	callers *caller.Resolver
 }
 
 func (w watches) Rejection(ctx context.Context, keys base.KeyRange) string {
-	return w.s.WatchRejection(ctx, keys)
+	return w.callers.WatchRejection(ctx, keys)
 }
 
 func (w watches) RejectionNow(c caller.Client, keys base.KeyRange) (reason string, ok bool) {
-	return w.s.WatchRejectionNow(c, keys)
+	return w.callers.WatchRejectionNow(c, keys)
 }
 
 func (w watches) NewStream(ctx context.Context) rpc.WatchStream {

@@ -60,7 +60,7 @@ func TestExport(t *testing.T) {
 	var file []byte
 	var last []byte
 	remaining := uint64(1 << 60)
-	err := m.Server.Snapshot(t.Context(), &pb.SnapshotRequest{}, func(r *pb.SnapshotResponse) error {
+	err := m.Server.Maintenance.Snapshot(t.Context(), &pb.SnapshotRequest{}, func(r *pb.SnapshotResponse) error {
 		if r.RemainingBytes > remaining {
 			t.Errorf("remaining bytes grew from %d to %d", remaining, r.RemainingBytes)
 		}
@@ -165,13 +165,13 @@ func TestExportEndsEarly(t *testing.T) {
 	}
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()
-	err := m.Server.Snapshot(gone, &pb.SnapshotRequest{}, func(*pb.SnapshotResponse) error { return nil })
+	err := m.Server.Maintenance.Snapshot(gone, &pb.SnapshotRequest{}, func(*pb.SnapshotResponse) error { return nil })
 	if err == nil {
 		t.Error("a cancelled export succeeded")
 	}
 	noScratch(t, dir)
 	n := 0
-	err = m.Server.Snapshot(t.Context(), &pb.SnapshotRequest{}, func(*pb.SnapshotResponse) error {
+	err = m.Server.Maintenance.Snapshot(t.Context(), &pb.SnapshotRequest{}, func(*pb.SnapshotResponse) error {
 		n++
 		if n == 2 {
 			return errBroken

@@ -303,7 +303,7 @@ func fillDisk(t *testing.T, source string) {
 			t.Fatalf("%v on a full disk: %v", ok, err)
 		}
 	}
-	if _, err := m.Server.Defragment(
+	if _, err := m.Server.Maintenance.Defragment(
 		t.Context(),
 		&pb.DefragmentRequest{},
 	); err != nil &&
@@ -444,7 +444,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 			"compact",
 			request{wire.KindCompaction, &pb.CompactionRequest{Revision: m.Server.Header().Revision, Physical: true}},
 		)
-		if _, err := m.Server.Defragment(
+		if _, err := m.Server.Maintenance.Defragment(
 			t.Context(),
 			&pb.DefragmentRequest{},
 		); err != nil &&
@@ -566,7 +566,7 @@ func TestQuota(t *testing.T) {
 			t.Fatalf("request %v: got error %v, want success despite the alarm", ok, err)
 		}
 	}
-	if _, err := m.Server.Defragment(t.Context(), &pb.DefragmentRequest{}); err != nil {
+	if _, err := m.Server.Maintenance.Defragment(t.Context(), &pb.DefragmentRequest{}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err = q.send(t.Context(), t, m); !errors.Is(err, errs.ErrNoSpace) {

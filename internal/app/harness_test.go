@@ -156,7 +156,7 @@ func (r request) send(ctx context.Context, t testing.TB, m *Member) (resp []byte
 		must(t, q.UnmarshalWire(body))
 		_, err = s.Leases.LeaseRevoke(ctx, &q)
 	case wire.KindAlarm:
-		_, err = s.Alarm(ctx, r.msg.(*pb.AlarmRequest))
+		_, err = s.Maintenance.Alarm(ctx, r.msg.(*pb.AlarmRequest))
 	default:
 		t.Fatalf("unsupported request kind %d", r.kind)
 	}

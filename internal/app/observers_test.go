@@ -42,7 +42,7 @@ func TestBackgroundObserversSurvivePanics(t *testing.T) {
 		core, logs := observer.New(zap.ErrorLevel)
 		metrics := observability.NewMetrics(prometheus.NewRegistry(), observability.MetricsOptions{Logger: zap.New(core)})
 		broken := brokenClock{callers: []string{
-			"(*Server).countKeys", "(*Member).sample", "(*Meter).rotate", "(*Monitor).poll", "(*Server).noteRevisions",
+			"(*Service).countKeys", "(*Member).sample", "(*Meter).rotate", "(*Monitor).poll", "(*Service).RunTimeline",
 		}}
 		m, err := StartMember(t.Context(), &cfg, Outside{
 			FS: memfs.NewMem(), Clock: broken, Logger: zap.NewNop(), Metrics: metrics,

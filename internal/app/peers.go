@@ -113,7 +113,7 @@ func (m *Member) withExtensions(h http.Handler) http.Handler {
 			Verify: v.Verify, Logger: m.out.Logger, Guard: m.out.Metrics.Guard,
 		}), h)
 	}
-	return route(peerapi.GenerationPath, peerapi.GenerationHandler(m.Server.GenerationReport), m.peers.Fence(h))
+	return route(peerapi.GenerationPath, peerapi.GenerationHandler(m.Server.Generation.Report), m.peers.Fence(h))
 }
 
 // route sends requests whose path begins with prefix to the handler h, and all other requests to the handler rest.

@@ -73,7 +73,7 @@ func (m *Member) runScrub(ctx context.Context) {
 		TakeCheckpoint: func(ctx context.Context) error { return m.Server.TakeCheckpoint(ctx, 1) },
 		Applied:        m.Server.Applied,
 		Equality:       m.Server.HashCheck.Equality,
-		CheckRoot:      m.Server.CheckRoot,
+		CheckRoot:      m.Server.Callers().CheckRoot,
 		Clock:          m.out.Clock,
 		Logger:         m.out.Logger,
 	})

@@ -55,7 +55,7 @@ func (m *Member) sample() *timeseries.Sample {
 }
 
 func (a activity) Series(ctx context.Context, r *keelsonv1.SeriesRequest) (*keelsonv1.SeriesResponse, error) {
-	if _, err := a.m.Server.KnownCaller(ctx); err != nil {
+	if _, err := a.m.Server.Callers().Known(ctx); err != nil {
 		return nil, err
 	}
 	if a.m.series == nil {

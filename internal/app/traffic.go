@@ -53,7 +53,7 @@ func (a activity) Slow(ctx context.Context, r *keelsonv1.SlowRequest) (*keelsonv
 const defaultSlow = 256
 
 func (a activity) check(ctx context.Context) error {
-	if err := a.m.Server.CheckRoot(ctx); err != nil {
+	if err := a.m.Server.Callers().CheckRoot(ctx); err != nil {
 		return err
 	}
 	if !a.m.cfg.UsageMetrics {

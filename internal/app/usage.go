@@ -36,7 +36,7 @@ func (m *Member) runUsageMetrics(ctx context.Context) {
 			pause = usageInterval
 			var a *keelsonv1.UsageResponse
 			err := m.out.Metrics.Guard.Do("usage", func() (err error) {
-				a, err = m.Server.CountKeys(ctx, &keelsonv1.UsageRequest{})
+				a, err = m.Server.Operations.CountKeys(ctx, &keelsonv1.UsageRequest{})
 				return err
 			})
 			if err != nil {

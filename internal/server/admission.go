@@ -10,7 +10,6 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/peer"
 
-	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/lifecycle"
@@ -25,16 +24,6 @@ import (
 func originOf(ctx context.Context, who auth.Caller) admission.Origin {
 	p, _ := peer.FromContext(ctx)
 	return admission.Origin{Peer: p, User: who.Name()}
-}
-
-// Admission implements rpc.Operations.
-func (s *Server) Admission(ctx context.Context, _ *keelsonv1.AdmissionRequest) (*keelsonv1.AdmissionResponse, error) {
-	if err := s.callers.CheckRoot(ctx); err != nil {
-		return nil, err
-	}
-	out := s.Queues.Report(s.cfg.Clock.Now())
-	out.MemberId, out.MemberName = uint64(s.cfg.MemberID), s.cfg.Name
-	return out, nil
 }
 
 func (s *Server) tickQueues(now time.Time) {

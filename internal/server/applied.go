@@ -13,6 +13,11 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
+// span is a period of time.
+type span struct{ from, to time.Time }
+
+func (s span) took() time.Duration { return s.to.Sub(s.from) }
+
 // pendingResponse is an outcome that is sent once its batch is published.
 type pendingResponse struct {
 	w        *waiter
@@ -53,7 +58,7 @@ func (s *Server) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState
 			return err
 		}
 		size := s.prepare(&res, at)
-		s.entryApplied(e, &res, at.took(), size)
+		s.slow.EntryApplied(e, &res, at.took(), size)
 	}
 	// As in etcd, a write is counted before any client can see it.
 	s.cfg.Metrics.Operation(ops.Puts, ops.Deletes, ops.Txns, ops.Ranges, ops.PutBytes)
@@ -71,7 +76,7 @@ func (s *Server) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState
 	s.wakeIf(s.Queues.Dispatch(from))
 	s.respondAll()
 	s.respondDeferred()
-	s.batchApplied(start, len(ents))
+	s.slow.BatchApplied(s.cfg.Clock.Now().Sub(start), len(ents))
 	s.checkpoints.BatchApplied()
 	return nil
 }
@@ -132,7 +137,7 @@ func (s *Server) follow(e *pb.Entry, res *state.Result) error {
 		s.showAlarms()
 	}
 	if res.Kind == wire.KindClusterMemberAttrSet {
-		s.logGeneration()
+		s.Generation.Applied()
 	}
 	if res.Auth != nil {
 		s.Users.Applied(base.Index(e.GetIndex()), base.Term(e.GetTerm()), res.Auth)

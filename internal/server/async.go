@@ -180,7 +180,7 @@ func (s *Server) ReadNow(
 	c caller.Client,
 	dst []byte,
 ) (msg []byte, large *wire.Frame, ok bool, err error) {
-	if err := s.limitRange(c, r); err != nil {
+	if err := s.Limits.ChargeRange(c, r); err != nil {
 		return dst, nil, true, err
 	}
 	if !r.Serializable && !s.linearNow() {
@@ -213,7 +213,7 @@ func (s *Server) ReadNow(
 
 // TxnNow is ReadNow for a transaction that contains only ranges.
 func (s *Server) TxnNow(r *wire.TxnRequest, c caller.Client, dst []byte) (msg []byte, ok bool, err error) {
-	if err := s.limitReadTxn(c, r); err != nil {
+	if err := s.Limits.ChargeReadTxn(c, r); err != nil {
 		return dst, true, err
 	}
 	if !state.IsSerializable(r) && !s.linearNow() || len(r.Compare) > smallTxn || len(r.Success) > smallTxn ||

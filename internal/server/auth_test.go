@@ -178,20 +178,20 @@ func TestWhoMayWhat(t *testing.T) {
 			errs.ErrUserEmpty,
 			errs.ErrPermissionDenied,
 		},
-		{"status", func(ctx context.Context) error { return one(f.Status(ctx, nil)) }, errs.ErrUserEmpty, nil},
+		{"status", func(ctx context.Context) error { return one(f.Maintenance.Status(ctx, nil)) }, errs.ErrUserEmpty, nil},
 		{
 			"members",
 			func(ctx context.Context) error { return one(f.Cluster.MemberList(ctx, &pb.MemberListRequest{})) },
 			errs.ErrUserEmpty,
 			nil,
 		},
-		{"alarms", func(ctx context.Context) error { return one(f.Alarm(ctx, &pb.AlarmRequest{})) }, errs.ErrUserEmpty, nil},
+		{"alarms", func(ctx context.Context) error { return one(f.Maintenance.Alarm(ctx, &pb.AlarmRequest{})) }, errs.ErrUserEmpty, nil},
 		{"disarm", func(ctx context.Context) error {
-			return one(f.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE}))
+			return one(f.Maintenance.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE}))
 		}, errs.ErrUserEmpty, errs.ErrPermissionDenied},
 		{
 			"hash",
-			func(ctx context.Context) error { return one(f.HashKV(ctx, &pb.HashKVRequest{})) },
+			func(ctx context.Context) error { return one(f.Maintenance.HashKV(ctx, &pb.HashKVRequest{})) },
 			errs.ErrUserEmpty,
 			errs.ErrPermissionDenied,
 		},
@@ -202,11 +202,11 @@ func TestWhoMayWhat(t *testing.T) {
 			return one(f.Cluster.MemberPromote(ctx, &pb.MemberPromoteRequest{ID: ownID + 1}))
 		}, errs.ErrUserEmpty, errs.ErrPermissionDenied},
 		{"snapshot", func(ctx context.Context) error {
-			return f.Snapshot(ctx, nil, func(*pb.SnapshotResponse) error { return nil })
+			return f.Maintenance.Snapshot(ctx, nil, func(*pb.SnapshotResponse) error { return nil })
 		}, errs.ErrUserEmpty, errs.ErrPermissionDenied},
 		{
 			"defragment",
-			func(ctx context.Context) error { return one(f.Defragment(ctx, nil)) },
+			func(ctx context.Context) error { return one(f.Maintenance.Defragment(ctx, nil)) },
 			errs.ErrUserEmpty,
 			errs.ErrPermissionDenied,
 		},
@@ -228,19 +228,19 @@ func TestWhoMayWhat(t *testing.T) {
 			t.Errorf("%s by root: got error %v, want it permitted", row.what, err)
 		}
 	}
-	if got := f.WatchRejection(
+	if got := f.Callers().WatchRejection(
 		ann,
 		base.KeyRange{Key: []byte("bob/")},
 	); got != "rpc error: code = PermissionDenied desc = etcdserver: permission denied" {
 		t.Errorf("ann's watch of bob's keys: got rejection %q, want permission denied", got)
 	}
-	if got := f.WatchRejection(
+	if got := f.Callers().WatchRejection(
 		context.Background(),
 		base.KeyRange{},
 	); got != "rpc error: code = InvalidArgument desc = etcdserver: user name is empty" {
 		t.Errorf("watch without a user: got rejection %q, want \"user name is empty\"", got)
 	}
-	if got, ok := f.WatchRejectionNow(
+	if got, ok := f.Callers().WatchRejectionNow(
 		caller.FromContext(ann),
 		base.KeyRange{Key: []byte("ann/"), End: []byte("ann0")},
 	); got != "" ||
@@ -344,7 +344,7 @@ func TestTokenIsAhead(t *testing.T) {
 	if _, _, ok, _ := f.ReadNow(r, toldAs(token), nil); ok {
 		t.Error("a read was served inline")
 	}
-	if _, ok := f.WatchRejectionNow(toldAs(token), base.KeyRange{}); ok {
+	if _, ok := f.Callers().WatchRejectionNow(toldAs(token), base.KeyRange{}); ok {
 		t.Error("a watch was checked inline")
 	}
 	_, err := caller.Whole(f.Range(withMeta("token", token), r))

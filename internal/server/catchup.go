@@ -2,19 +2,17 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/server/catchup"
+	"keelson/internal/server/hashcheck"
 	"keelson/internal/state/mvcc"
 	"keelson/internal/state/transfer"
 	"keelson/internal/storage/checkpoint"
-	"keelson/internal/storage/revlog"
 )
 
 // SendSnapshot implements replica.Snapshots, as do SnapshotIgnored and Install.
@@ -22,23 +20,6 @@ func (s *Server) SendSnapshot(m *pb.Message) { s.CatchUp.Send(m) }
 
 // SnapshotIgnored deletes the data of a received snapshot that raft has ignored.
 func (s *Server) SnapshotIgnored(snapshot *pb.Snapshot) { s.CatchUp.Ignore(snapshot) }
-
-// Snapshot streams a snapshot to a client. See catchup.Manager.Export.
-func (s *Server) Snapshot(
-	ctx context.Context,
-	_ *etcdserverpb.SnapshotRequest,
-	send func(*etcdserverpb.SnapshotResponse) error,
-) error {
-	if err := s.callers.CheckRoot(ctx); err != nil {
-		return err
-	}
-	err := s.CatchUp.Export(ctx, send)
-	var broken *revlog.CorruptError
-	if errors.As(err, &broken) { // other errors concern this client alone
-		return s.fault.check(err)
-	}
-	return err
-}
 
 // purgeRaftLog deletes the released files of the raft log, which only --max-wals keeps.
 func (s *Server) purgeRaftLog() {
@@ -100,9 +81,9 @@ func (s *Server) Describe(pos mvcc.Position, conf *pb.ConfState) (ck checkpoint.
 	if ck.ConfState, err = proto.Marshal(conf); err == nil {
 		ck.Sections, err = s.cfg.Machine.Sections(pos.HashCache)
 		ck.Sections = append(ck.Sections, generation)
-		ck.Sections = append(ck.Sections, checkpoint.Section{Name: SectionTimes, Data: s.times.AppendTo(nil)})
+		ck.Sections = append(ck.Sections, s.Operations.TimesSection())
 		if digest := s.digests.AppendTo(nil, s.kv.Digest()); digest != nil {
-			ck.Sections = append(ck.Sections, checkpoint.Section{Name: SectionDigest, Data: digest})
+			ck.Sections = append(ck.Sections, checkpoint.Section{Name: hashcheck.SectionDigest, Data: digest})
 		}
 	}
 	return ck, err

@@ -3,9 +3,12 @@ package server
 import (
 	"context"
 
+	"go.etcd.io/etcd/api/v3/membershippb"
 	"go.uber.org/zap"
 
 	"keelson/internal/base"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
 	"keelson/internal/consensus/leader"
 	"keelson/internal/consensus/readindex"
 	"keelson/internal/consensus/replica"
@@ -16,21 +19,31 @@ import (
 	"keelson/internal/server/catchup"
 	"keelson/internal/server/checkpointer"
 	"keelson/internal/server/compactor"
+	"keelson/internal/server/generation"
 	"keelson/internal/server/hashcheck"
 	"keelson/internal/server/health"
 	"keelson/internal/server/leasesvc"
+	"keelson/internal/server/limits"
+	"keelson/internal/server/maintsvc"
 	"keelson/internal/server/membersvc"
+	"keelson/internal/server/opssvc"
+	"keelson/internal/server/slowlog"
 	"keelson/internal/server/space"
 	"keelson/internal/server/versionsvc"
 )
 
 // Parts holds the components of a member other than the request path. Other packages use the exported fields.
-// New sets the callers, Queues and Users fields; Bind sets the rest.
+// New sets the callers, Queues, Generation and Users fields; Bind sets the rest.
 type Parts struct {
 	reads       *readindex.Rounds      // combines linearizable reads
 	leader      *leader.Tracker        // knows which member leads
 	callers     *caller.Resolver       // finds the user of a request
-	Queues      *admission.Controller  // orders requests under a backlog, and enforces the limits
+	Queues      *admission.Controller  // orders requests under a backlog
+	Limits      *limits.Enforcer       // checks requests against the limits
+	slow        *slowlog.Log           // logs slow requests
+	Maintenance *maintsvc.Service      // serves etcd's Maintenance service
+	Operations  *opssvc.Service        // reports on the key space and the queues
+	Generation  *generation.Manager    // settles the generation of the cluster
 	Users       *authsvc.Manager       // changes users and logs them in
 	Leases      *leasesvc.Manager      // serves leases and revokes them when they expire
 	Cluster     *membersvc.Manager     // changes the members of the cluster
@@ -42,6 +55,31 @@ type Parts struct {
 	checkpoints *checkpointer.Manager  // makes the applied state durable
 	compactor   *compactor.Compactor   // runs compactions
 	retention   *autocompact.Compactor // compacts automatically
+}
+
+// Callers returns the resolver that finds the user of a request.
+func (p *Parts) Callers() *caller.Resolver { return p.callers }
+
+// Leader returns the tracker that knows which member leads.
+func (p *Parts) Leader() *leader.Tracker { return p.leader }
+
+// Life returns the group that ends when the server stops.
+func (s *Server) Life() *lifecycle.Group { return s.life }
+
+func (s *Server) newGeneration() *generation.Manager {
+	c := &s.cfg
+	return generation.New(generation.Config{
+		ID: c.MemberID, ClusterID: c.ClusterID, Origin: c.Origin, NewID: c.NewGenerationID,
+		ElectionTimeout: c.ElectionTimeout, Machine: c.Machine, Member: s, Peers: s.peers, Ready: s.ready,
+		Attributes: func() *membershippb.ClusterMemberAttrSetRequest { return s.Cluster.Attributes() },
+		Propose: func(ctx context.Context, body []byte) error {
+			out, err := s.propose(ctx, 0, wire.KindClusterMemberAttrSet, body)
+			out.drop()
+			return err
+		},
+		Checkpoint: func(ctx context.Context) error { return s.checkpoints.Take(ctx, checkpointer.Keep) },
+		Clock:      c.Clock, Life: s.life, Logger: s.log,
+	})
 }
 
 // Bind connects the server to its replica, and the peer transport to the known members. It must be called
@@ -104,6 +142,8 @@ func (s *Server) Bind(r *replica.Replica) {
 		Leader:             s.leader,
 		Peers:              s.peers,
 		Ready:              s.ready,
+		Digests:            &s.digests,
+		RequestCheckpoint:  s.checkpoints.Request,
 		SetDiverged:        r.SetDiverged,
 		Member:             s,
 		ReadError:          s.readError,
@@ -111,11 +151,13 @@ func (s *Server) Bind(r *replica.Replica) {
 		Life:               s.life,
 		Logger:             s.log,
 	})
+	s.HashCheck.RestoreDigests(c.Sections, c.Applied)
 	s.Cluster = membersvc.New(membersvc.Config{
 		ID: c.MemberID, ClusterID: c.ClusterID, Name: c.Name, ClientURLs: c.ClientURLs,
 		Strict: !c.LaxReconfig, Alone: c.Peers == nil, RequestTimeout: c.requestTimeout(),
 		Members: c.Machine.Members, Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
-		Progress: r.Progress, Metrics: s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
+		ProposeAttributes: s.Generation.ProposeAttributes,
+		Progress:          r.Progress, Metrics: s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
 	s.Versions = versionsvc.New(versionsvc.Config{
 		ID: c.MemberID, ClusterID: c.ClusterID, Server: c.Version, Storage: c.StorageVersion,
@@ -141,6 +183,37 @@ func (s *Server) Bind(r *replica.Replica) {
 		NextID: s.ids.next, Revision: s.revision, Header: s.pbHeader,
 		Clock: c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics, Guard: c.Guard,
 	})
+	s.Limits = limits.New(limits.Config{Queues: s.Queues, Machine: c.Machine, Callers: s.callers, Clock: c.Clock})
+	s.slow = slowlog.New(slowlog.Config{
+		Limit: c.SlowApply, HideKeys: c.HideKeys, NextID: s.ids.next, Guard: c.Guard, Metrics: c.Metrics, Logger: s.log,
+	})
+	s.Maintenance = maintsvc.New(maintsvc.Config{
+		Version: c.Version, QuotaBytes: c.QuotaBytes,
+		Machine: c.Machine, Member: s, Replica: r, Leader: s.leader, Callers: s.callers, Header: s.pbHeader,
+		StorageVersion: s.Versions.Storage, Unfit: s.Health.Unfit, Defragment: s.Space.Defragment,
+		Export: s.CatchUp.Export, ReadError: s.fault.check, Metrics: c.Metrics, Clock: c.Clock,
+	})
+	s.Operations = opssvc.New(opssvc.Config{
+		ID: c.MemberID, Name: c.Name, QuotaBytes: c.QuotaBytes,
+		KV: s.kv, Member: s, Queues: s.Queues, Callers: s.callers, Ready: s.ready, CatchUp: s.catchesUp,
+		Clock: c.Clock, Life: s.life, Guard: c.Guard,
+	})
+	s.Operations.RestoreTimes(c.Sections)
+}
+
+// catchesUp waits until the member has applied everything that is committed, and reports whether it has. Unlike
+// Linearize, it does not count or log a failure, because no client is waiting.
+func (s *Server) catchesUp() bool {
+	if s.linearNow() {
+		return true
+	}
+	r := s.reads.Join()
+	select {
+	case <-r.Done():
+		return r.Err() == nil
+	case <-s.life.Done():
+		return false
+	}
 }
 
 // Start starts the goroutines of the server. The caller starts the replica.
@@ -159,7 +232,7 @@ func (s *Server) Start() {
 			close(s.ready)
 		}
 	})
-	s.life.Go("generation", s.findGeneration)
+	s.life.Go("generation", s.Generation.Run)
 	s.life.Go("alarmer", s.Space.RunAlarm)
 	s.life.Go("cluster version", s.Versions.Run)
 	s.life.Go("storage version", s.Versions.RunStorage)
@@ -172,5 +245,5 @@ func (s *Server) Start() {
 	s.life.Go("reader", func() { s.repeatReads(s.cfg.Clock) })
 	s.life.Go("reads", s.readLoop)
 	s.life.Go("sweeper", s.sweepLoop)
-	s.life.Go("timeline", s.noteRevisions)
+	s.life.Go("timeline", s.Operations.RunTimeline)
 }

@@ -17,6 +17,8 @@ import (
 	"keelson/internal/server/compactor"
 	"keelson/internal/server/health"
 	"keelson/internal/server/leasesvc"
+	"keelson/internal/server/maintsvc"
+	"keelson/internal/server/slowlog"
 	"keelson/internal/server/space"
 	"keelson/internal/state"
 	"keelson/internal/state/auth"
@@ -138,16 +140,14 @@ type Metrics interface {
 	ReadIndexSlow()
 	ReadIndexFailed()
 	Request(kind string, took time.Duration, ok bool)
-	Applied(kind string, took time.Duration, ok bool)
-	SlowApply()
+	slowlog.Metrics
 	RangeServed(took time.Duration, ok bool)
 	Operation(puts, deletes, txns, ranges int, putBytes int64)
 	LeaderChanged()
 	compactor.Metrics
 	checkpointer.Metrics
 	space.Metrics
-	HashTook(d time.Duration)   // time to hash the whole state
-	HashKVTook(d time.Duration) // time to hash the key space at a revision
+	maintsvc.Metrics
 
 	InstallSyncTook(d time.Duration) // time to sync a received snapshot
 	Alarm(member base.MemberID, kind string, raised bool)

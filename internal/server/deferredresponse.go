@@ -6,6 +6,7 @@ import (
 
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/base/wire"
+	"keelson/internal/server/slowlog"
 	"keelson/internal/state"
 	"keelson/internal/state/auth"
 	"keelson/internal/state/mvcc"
@@ -177,7 +178,7 @@ func (s *Server) txnRead(r *wire.TxnRequest, arrived, start time.Time, done stat
 	end := s.cfg.Clock.Now()
 	s.cfg.Metrics.Operation(0, 0, done.Txns, done.Ranges, 0)
 	s.cfg.Metrics.Request("ReadonlyTxn", end.Sub(start), err == nil)
-	if end.Sub(arrived) > min(traceLimit, s.cfg.SlowApply) {
-		s.slowReadTxn(r, span{arrived, end}, start, size, err)
+	if s.slow.IsSlow(end.Sub(arrived)) {
+		s.slow.ReadTxn(r, slowlog.Steps{Arrived: arrived, Agreed: start, Ended: end}, size, err)
 	}
 }

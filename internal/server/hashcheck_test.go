@@ -147,7 +147,7 @@ func (c *testCluster) mustReject(nd *node) {
 	allowed := map[string]func() error{
 		"range": func() error { return free(caller.Whole(nd.Range(ctx, &wire.RangeRequest{Key: key}))) },
 		"alarms": func() error {
-			_, err := nd.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
+			_, err := nd.Maintenance.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
 			return err
 		},
 		"members": func() error {
@@ -155,7 +155,7 @@ func (c *testCluster) mustReject(nd *node) {
 			return err
 		},
 		"hash": func() error {
-			_, err := nd.HashKV(ctx, &pb.HashKVRequest{})
+			_, err := nd.Maintenance.HashKV(ctx, &pb.HashKVRequest{})
 			return err
 		},
 	}

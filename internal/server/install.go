@@ -67,7 +67,7 @@ func (s *Server) Install(snapshot *pb.Snapshot) error {
 func (s *Server) switchState(r *catchup.Received) error {
 	var old *revlog.Log
 	m, ck, before := s.cfg.Machine, r.Incoming.Checkpoint, s.cfg.Machine.Members.Version()
-	if err := s.keepGeneration(ck); err != nil {
+	if err := s.Generation.Install(ck); err != nil {
 		return errors.Join(err, r.Incoming.Close())
 	}
 	err := s.checkpoints.Replace(
@@ -90,8 +90,8 @@ func (s *Server) switchState(r *catchup.Received) error {
 				return err
 			}
 			m.Leases.Replace(r.Leases)
-			s.restoreTimes(ck.Sections)
-			s.restoreDigests(ck.Sections, ck.Applied)
+			s.Operations.RestoreTimes(ck.Sections)
+			s.HashCheck.RestoreDigests(ck.Sections, ck.Applied)
 			s.appliedTerm = ck.AppliedTerm
 			s.revlog.Store(r.Incoming.Log)
 			s.Space.Measure()

@@ -76,7 +76,7 @@ func (g *lagging) sameAsLeader() {
 	g.t.Helper()
 	g.until("both to stand still", func() bool { return g.behind.Applied() == g.l.Applied() })
 	hash := func(nd *node) string {
-		r, err := nd.HashKV(g.t.Context(), &pb.HashKVRequest{})
+		r, err := nd.Maintenance.HashKV(g.t.Context(), &pb.HashKVRequest{})
 		must(g.t, err)
 		var b strings.Builder
 		fmt.Fprintf(&b, "%d %d %d\n", r.Hash, r.CompactRevision, r.HashRevision)

@@ -9,6 +9,7 @@ import (
 	"keelson/internal/base/wire"
 	"keelson/internal/server/admission"
 	"keelson/internal/server/caller"
+	"keelson/internal/server/slowlog"
 	"keelson/internal/state"
 	"keelson/internal/state/mvcc"
 )
@@ -35,8 +36,9 @@ func (s *Server) rangeDone(r *wire.RangeRequest, start time.Time, how readSteps,
 		s.cfg.Metrics.Operation(0, 0, 0, 1, 0)
 		s.cfg.Metrics.RangeServed(end.Sub(how.agreed), err == nil)
 	}
-	if took > min(traceLimit, s.cfg.SlowApply) {
-		s.slowRange(r, span{start, end}, how, size, err)
+	if s.slow.IsSlow(took) {
+		at := slowlog.Steps{Arrived: start, Agreed: how.agreed, Executed: how.read, Ended: end}
+		s.slow.Range(r, at, slowlog.RangeResult{Keys: how.keys, Count: how.count, Revision: how.revision, Size: size}, err)
 	}
 }
 
@@ -70,7 +72,7 @@ func (s *Server) RangeStream(ctx context.Context, r *wire.RangeRequest, send fun
 		err = who.CheckRead(r.Range())
 	}
 	if err == nil {
-		err = s.limitRange(caller.FromContext(ctx), r)
+		err = s.Limits.ChargeRange(caller.FromContext(ctx), r)
 	}
 	if err == nil {
 		err = s.stream(ctx, originOf(ctx, who), r, send)

@@ -1,12 +1,7 @@
 package server
 
 import (
-	"context"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"keelson/internal/base"
-	"keelson/internal/base/errs"
 	"keelson/internal/consensus/replica"
 )
 
@@ -28,19 +23,4 @@ func (s *Server) firstOfTerm(term base.Term) {
 	if s.Leases.FirstOfTerm(term) {
 		s.Versions.Elected()
 	}
-}
-
-// MoveLeader transfers the leadership and returns once the other member is the leader. It has no timeout other
-// than ctx.
-func (s *Server) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
-	if err := s.callers.CheckRoot(ctx); err != nil {
-		return nil, err
-	}
-	if s.leader.Term() == 0 {
-		return nil, errs.ErrNotLeader
-	}
-	if err := s.leader.TransferTo(ctx, base.MemberID(r.TargetID)); err != nil {
-		return nil, err
-	}
-	return &pb.MoveLeaderResponse{}, nil
 }

@@ -234,7 +234,7 @@ func TestMoveLeader(t *testing.T) {
 	f := c.others(l)[0]
 	move := func(nd *node, to uint64) error {
 		return c.run("MoveLeader", func() error {
-			_, err := nd.MoveLeader(context.Background(), &pb.MoveLeaderRequest{TargetID: to})
+			_, err := nd.Maintenance.MoveLeader(context.Background(), &pb.MoveLeaderRequest{TargetID: to})
 			return err
 		})
 	}
@@ -254,7 +254,7 @@ func TestMoveLeader(t *testing.T) {
 	c.cutOff(l.id, true)
 	ctx, cancel := context.WithCancel(t.Context())
 	got := later(func() error {
-		_, err := f.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(l.id)})
+		_, err := f.Maintenance.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(l.id)})
 		return err
 	})
 	for range 50 {

@@ -31,7 +31,7 @@ func (l local) PromoteMember(ctx context.Context, id uint64, token string) ([]me
 }
 
 func (l local) HashKV(ctx context.Context, rev int64) (peerapi.HashKVReply, error) {
-	r, err := l.s.hashKV(ctx, &pb.HashKVRequest{Revision: rev})
+	r, err := l.s.Maintenance.HashKVForPeer(ctx, &pb.HashKVRequest{Revision: rev})
 	if err != nil {
 		return peerapi.HashKVReply{}, err
 	}
@@ -46,7 +46,9 @@ func (l local) Record(rev base.Revision) ([]byte, error) {
 	return v.StoredRecord(rev)
 }
 
-func (l local) Digests(ctx context.Context) (peerapi.DigestReply, error) { return l.s.Digests(ctx) }
+func (l local) Digests(ctx context.Context) (peerapi.DigestReply, error) {
+	return l.s.HashCheck.Digests(ctx)
+}
 
 // DowngradeEnabled reports whether a downgrade is enabled. New members ask this because the result
 // determines which versions may join.

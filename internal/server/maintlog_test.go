@@ -18,7 +18,7 @@ func TestLinesHaveEtcdsFields(t *testing.T) {
 	fr, err := f.Compact(t.Context(), compaction(t, f.revision()))
 	must(t, err)
 	fr.Free()
-	_, err = f.Defragment(t.Context(), &pb.DefragmentRequest{})
+	_, err = f.Maintenance.Defragment(t.Context(), &pb.DefragmentRequest{})
 	must(t, err)
 	published := one(t, lines, "published local member to cluster through raft")
 	if got := published["local-member-attributes"]; got != "{Name:m1 ClientURLs:[http://a:1 http://b:2]}" {

@@ -12,6 +12,7 @@ import (
 	"keelson/internal/consensus/leader"
 	"keelson/internal/consensus/peerapi"
 	"keelson/internal/server/catchup"
+	"keelson/internal/server/generation"
 	"keelson/internal/server/hashcheck"
 	"keelson/internal/server/health"
 	"keelson/internal/server/leasesvc"
@@ -29,13 +30,13 @@ import (
 // response, and any other error means that it did not respond.
 type Peers interface {
 	catchup.Peers
+	generation.Peers
 	hashcheck.Peers
 	health.Generations
 	leader.Peers
 	leasesvc.Peers
 	membersvc.Peers
 	versionsvc.Peers
-	Generation(ctx context.Context, url string) (peerapi.GenerationReply, error)
 }
 
 // isKeelson reports whether a member is known to run Keelson. Only Keelson announces its own snapshot

@@ -67,7 +67,7 @@ func TestQuotaWarnings(t *testing.T) {
 	must(t, f.compact(f.revision()))
 	// The compaction pauses between its parts.
 	must(t, advanceUntil(f, time.Millisecond, later(func() error {
-		_, err := f.Defragment(t.Context(), &pb.DefragmentRequest{})
+		_, err := f.Maintenance.Defragment(t.Context(), &pb.DefragmentRequest{})
 		return err
 	}), "the defragmentation"))
 	if got := m.quotaTold(); !strings.HasSuffix(got, " 0]") {
@@ -87,7 +87,7 @@ func TestAlarmsShown(t *testing.T) {
 	}
 	change := func(id uint64, kind pb.AlarmType, action pb.AlarmRequest_AlarmAction) {
 		t.Helper()
-		_, err := f.Alarm(t.Context(), &pb.AlarmRequest{MemberID: id, Alarm: kind, Action: action})
+		_, err := f.Maintenance.Alarm(t.Context(), &pb.AlarmRequest{MemberID: id, Alarm: kind, Action: action})
 		must(t, err)
 	}
 	change(8, pb.AlarmType_CORRUPT, pb.AlarmRequest_ACTIVATE)

@@ -22,7 +22,6 @@ import (
 	"keelson/internal/state"
 	"keelson/internal/state/auth"
 	"keelson/internal/state/mvcc"
-	"keelson/internal/state/timeline"
 	"keelson/internal/storage/revlog"
 )
 
@@ -44,9 +43,7 @@ type Server struct {
 	readWarned    atomic.Int64
 	ready         chan struct{}
 	responseBytes *responseBudget
-	times         timeline.Timeline
 	largest       largest
-	usage         usageCount
 
 	// These fields may be used from any goroutine.
 	applied    atomic.Uint64
@@ -56,16 +53,14 @@ type Server struct {
 	retiredLog atomic.Pointer[revlog.Log] // the log that the last snapshot replaced; may be nil
 
 	// Owned by the goroutine that runs Apply: see "A write" in doc.go.
-	appliedTerm      base.Term
-	responses        []pendingResponse  // for the batch being applied
-	encoded          []byte             // the batch's small responses
-	deferred         []deferredResponse // the batch's large responses, which are read later
-	flushers         flushers           // to flush after the batch
-	slowEntries      int                // number of slow entries in the batch
-	alarms           shownAlarms
-	digests          hashcheck.Digests
-	loggedGeneration base.GenerationID
-	v2Warned         time.Time // when a skipped v2 write was last logged
+	appliedTerm base.Term
+	responses   []pendingResponse  // for the batch being applied
+	encoded     []byte             // the batch's small responses
+	deferred    []deferredResponse // the batch's large responses, which are read later
+	flushers    flushers           // to flush after the batch
+	alarms      shownAlarms
+	digests     hashcheck.Digests
+	v2Warned    time.Time // when a skipped v2 write was last logged
 
 	tasks chan func() // for the apply goroutine, see OnApply
 
@@ -83,7 +78,6 @@ func New(cfg Config) *Server {
 		ids:           newIDs(cfg.MemberID, cfg.Start),
 		life:          lifecycle.New(cfg.Clock),
 		responseBytes: newResponseBudget(cfg.ResponseBudget),
-		usage:         newUsageCount(),
 		ready:         make(chan struct{}),
 		tasks:         make(chan func(), 16),
 		failed:        make(chan error, 1),
@@ -105,10 +99,8 @@ func New(cfg Config) *Server {
 	}
 	s.revlog.Store(cfg.Log)
 	s.applied.Store(uint64(cfg.Applied))
-	s.restoreTimes(cfg.Sections)
-	s.restoreDigests(cfg.Sections, cfg.Applied)
 	s.showAlarms()
-	s.logGeneration()
+	s.Generation = s.newGeneration()
 	s.Users = authsvc.New(authsvc.Config{
 		Store: cfg.Machine.Auth, Tokens: s.cfg.Tokens, Recovered: cfg.Logged, RecoveredTerm: cfg.LoggedTerm,
 		BcryptCost: cfg.BcryptCost, OpenPeerURLs: cfg.OpenPeerURLs,
@@ -200,6 +192,15 @@ func (s *Server) IsCapable() bool { return s.Versions.IsCapable() }
 // Log returns the current revision log, which may differ from Config.Log. The caller must close it and the
 // store after Stop.
 func (s *Server) Log() *revlog.Log { return s.revlog.Load() }
+
+// Machine returns the replicated state, for metrics.
+func (s *Server) Machine() *state.Machine { return s.cfg.Machine }
+
+// TakeCheckpoint takes a checkpoint, keeps the given number of the newest checkpoints, and deletes the files
+// that only older checkpoints needed.
+func (s *Server) TakeCheckpoint(ctx context.Context, keep int) error {
+	return s.checkpoints.Take(ctx, keep)
+}
 
 // Header returns a response header for the current revision.
 func (s *Server) Header() wire.ResponseHeader { return s.header(s.revision()) }

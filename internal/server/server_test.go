@@ -334,7 +334,7 @@ func TestFaults(t *testing.T) {
 func TestStatus(t *testing.T) {
 	f := newFixture(t, true, nil)
 	must(t, f.put(&pb.PutRequest{Key: []byte("k")}))
-	st, err := f.Status(t.Context(), &pb.StatusRequest{})
+	st, err := f.Maintenance.Status(t.Context(), &pb.StatusRequest{})
 	must(t, err)
 	if st.Header.Revision != 2 || st.Leader != ownID || st.RaftAppliedIndex == 0 || st.RaftIndex < st.RaftAppliedIndex ||
 		st.Version != "3.7.1" || len(st.Errors) != 0 || st.DbSize == 0 {
@@ -346,7 +346,7 @@ func TestStatus(t *testing.T) {
 	if !f.HasLeader() || f.IsLearner() {
 		t.Fatalf("HasLeader() = %v and IsLearner() = %v, want true and false", f.HasLeader(), f.IsLearner())
 	}
-	if _, err := f.MoveLeader(
+	if _, err := f.Maintenance.MoveLeader(
 		t.Context(),
 		&pb.MoveLeaderRequest{TargetID: 1},
 	); !errors.Is(
@@ -355,7 +355,7 @@ func TestStatus(t *testing.T) {
 	) {
 		t.Fatalf("MoveLeader to an unknown member: got error %v, want %v", err, errs.ErrBadLeaderTransferee)
 	}
-	if _, err := f.Server.Alarm(t.Context(), &pb.AlarmRequest{Action: 9}); !errors.Is(err, errs.ErrUnknownMethod) {
+	if _, err := f.Server.Maintenance.Alarm(t.Context(), &pb.AlarmRequest{Action: 9}); !errors.Is(err, errs.ErrUnknownMethod) {
 		t.Fatalf("Alarm with an unknown action: got error %v, want %v", err, errs.ErrUnknownMethod)
 	}
 	for _, id := range []uint64{1, ownID} {

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
@@ -92,60 +91,4 @@ func TestRejectedEntryIsLogged(t *testing.T) {
 		t.Fatalf("second compaction at the same revision: got error %v, want %v", err, errs.ErrCompacted)
 	}
 	one(t, lines, "failed to apply request")
-}
-
-// TestTrace checks that the slow steps of a slow request are logged.
-func TestTrace(t *testing.T) {
-	f, lines := observed(t, nil)
-	start := f.clock.Now()
-	at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
-	body := putRequest(t, &pb.PutRequest{Key: []byte("foo"), Value: []byte("secret")}).Raw
-	f.traceWrite(wire.KindPut, body, start, at(100), span{at(10), at(20)})
-	if lines.FilterMessage("trace").Len() != 0 {
-		t.Fatal("a write exactly at the limit was traced, want no trace")
-	}
-	f.traceWrite(wire.KindPut, body, start, at(201), span{at(150), at(160)})
-	fields := one(t, lines, "trace")
-	steps, _ := fields["steps"].([]any)
-	if len(steps) != 2 || !strings.Contains(steps[0].(string), "'process raft request' (duration: 150ms)") ||
-		!strings.Contains(steps[1].(string), "(duration: 41ms)") {
-		t.Errorf("trace steps = %v, want 150ms for the raft request and then 41ms", steps)
-	}
-	for name, want := range map[string]any{
-		"operation":  "put",
-		"detail":     "{key:foo; req_size:13; }",
-		"duration":   201 * time.Millisecond,
-		"step_count": int64(2),
-		"start":      start,
-		"end":        at(201),
-	} {
-		if fields[name] != want {
-			t.Errorf("%s is %v, want %v", name, fields[name], want)
-		}
-	}
-}
-
-func TestTraceHidesKeys(t *testing.T) {
-	f, lines := observed(t, func(c *Config) { c.HideKeys = true })
-	start := f.clock.Now()
-	f.traceWrite(
-		wire.KindPut,
-		putRequest(t, &pb.PutRequest{Key: []byte("foo")}).Raw,
-		start,
-		start.Add(time.Second),
-		span{},
-	)
-	if fields := one(t, lines, "trace"); fields["detail"] != "{key:; req_size:5; }" {
-		t.Fatalf("trace fields = %v, want a detail without the key", fields)
-	}
-}
-
-// TestTraceWithoutOutcome checks that a request that was abandoned has no steps in the server.
-func TestTraceWithoutOutcome(t *testing.T) {
-	f, lines := observed(t, nil)
-	start := f.clock.Now()
-	f.traceWrite(wire.KindCompaction, nil, start, start.Add(7*time.Second), span{})
-	if fields := one(t, lines, "trace"); fields["operation"] != "compact" || fields["step_count"] != int64(1) {
-		t.Fatalf("trace fields = %v, want a compaction with one step", fields)
-	}
 }

@@ -1,9 +1,7 @@
 package server
 
 import (
-	"context"
 	"fmt"
-	"sync"
 	"testing"
 	"time"
 
@@ -16,7 +14,7 @@ import (
 
 func (f *fixture) usageOf(r *keelsonv1.UsageRequest) *keelsonv1.UsageResponse {
 	f.t.Helper()
-	a, err := f.Usage(f.t.Context(), r)
+	a, err := f.Operations.Usage(f.t.Context(), r)
 	must(f.t, err)
 	return a
 }
@@ -58,32 +56,8 @@ func TestUsage(t *testing.T) {
 		t.Error("a request with Fresh got the cached response")
 	}
 	a = f.usageOf(&keelsonv1.UsageRequest{})
-	f.clock.Advance(usageReused)
+	f.clock.Advance(10 * time.Second)
 	if f.usageOf(&keelsonv1.UsageRequest{}) == a {
 		t.Error("the cached response was reused after 10 s")
-	}
-}
-
-// TestUsageOnce checks that one caller counts while the others wait and get the same response. A caller that
-// gives up does not block the others, and no leader is needed.
-func TestUsageOnce(t *testing.T) {
-	f := newFixture(t, false, nil)
-	last := <-f.usage
-	responses := make([]*keelsonv1.UsageResponse, 8)
-	var callers sync.WaitGroup
-	for i := range responses {
-		callers.Go(func() { responses[i] = f.usageOf(&keelsonv1.UsageRequest{}) })
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-	defer cancel()
-	if _, err := f.Usage(ctx, &keelsonv1.UsageRequest{}); err == nil {
-		t.Error("got a response while another caller was counting")
-	}
-	f.usage <- last
-	callers.Wait()
-	for _, a := range responses {
-		if a == nil || a != responses[0] {
-			t.Errorf("got %v, want the same response as the first caller", a)
-		}
 	}
 }

@@ -60,7 +60,7 @@ func TestMixedVersions(t *testing.T) {
 	c.until("the storage to follow", func() bool {
 		return c.nodes[0].Versions.Storage() == "3.6.0" && c.nodes[1].Versions.Storage() == "3.6.0"
 	})
-	if st, err := c.nodes[0].Status(
+	if st, err := c.nodes[0].Maintenance.Status(
 		t.Context(),
 		&pb.StatusRequest{},
 	); err != nil || st.StorageVersion != "3.6.0" ||
@@ -178,7 +178,7 @@ func TestDowngrade(t *testing.T) {
 			_, cluster, storage := nd.Versions.All()
 			return cluster == "3.6.0" && storage == "3.6.0"
 		})
-		if st, err := nd.Status(
+		if st, err := nd.Maintenance.Status(
 			t.Context(),
 			&pb.StatusRequest{},
 		); err != nil || !st.DowngradeInfo.Enabled ||

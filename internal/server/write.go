@@ -17,6 +17,7 @@ import (
 	"keelson/internal/consensus/replica"
 	"keelson/internal/server/admission"
 	"keelson/internal/server/caller"
+	"keelson/internal/server/slowlog"
 	"keelson/internal/state"
 	"keelson/internal/state/auth"
 )
@@ -135,7 +136,7 @@ func (s *Server) enqueue(
 		if size > s.cfg.MaxRequestBytes {
 			return nil, errs.ErrRequestTooLarge
 		}
-		if err := s.limitWrite(from, kind, body); err != nil {
+		if err := s.Limits.ChargeWrite(from, kind, body); err != nil {
 			return nil, err
 		}
 		if body, err = wire.Portable(kind, body); err != nil {
@@ -326,9 +327,10 @@ func (s *Server) ended(w *waiter, out *outcome, now time.Time) {
 		s.wakeIf(s.Queues.Leave(&w.ticket, now))
 	}
 	s.took(w.kind, w.start, now, out.err)
-	if now.Sub(w.start) > traceLimit {
+	if now.Sub(w.start) > slowlog.TraceLimit {
 		if req, err := wire.ParseRaftRequest(w.prop.Data); err == nil {
-			s.traceWrite(w.kind, req.Body, w.start, now, out.at)
+			at := slowlog.Steps{Arrived: w.start, Agreed: out.at.from, Executed: out.at.to, Ended: now}
+			s.slow.Write(w.kind, req.Body, at)
 		}
 	}
 }

@@ -72,7 +72,7 @@ func TestBackupOfRolledBackDisk(t *testing.T) {
 					s.compact(revision)
 				}
 				b.set(false)
-				s.c.must("a new generation", func() bool { return s.c.leader().Server.Generation().ID != old.ID })
+				s.c.must("a new generation", func() bool { return s.c.leader().Server.Generation.Current().ID != old.ID })
 				s.saved(b, revision)
 				passTime(t.Context(), 3*time.Minute)
 				g := s.saved(b, s.put("new"))
@@ -93,11 +93,11 @@ func TestBackupOfRolledBackDisk(t *testing.T) {
 // TestSlowTakeoverDoesNotFork lets a new leader write to the repository while the old one is still listing it.
 func TestSlowTakeoverDoesNotFork(t *testing.T) {
 	inBackedUp(t, 3, func(t *testing.T, s *scenario, b *bucket) {
-		before := s.c.leader().Server.Generation().ID
+		before := s.c.leader().Server.Generation.Current().ID
 		b.slow(300 * time.Millisecond)
 		for range 10 {
 			s.write(3)
-			_ = s.c.leader().Server.Cluster.Leader.TransferTo(t.Context(), s.follower().process.Load().ID())
+			_ = s.c.leader().Server.Leader().TransferTo(t.Context(), s.follower().process.Load().ID())
 			passTime(t.Context(), 3*time.Second)
 		}
 		b.slow(0)
@@ -154,7 +154,7 @@ func TestWrongDataIsNotBackedUp(t *testing.T) {
 		before := s.saved(b, s.put("k"))
 		s.diverge(victim.ID())
 		s.saved(b, s.put("k"))
-		must(t, s.c.leader().Server.Cluster.Leader.TransferTo(t.Context(), victim.ID()))
+		must(t, s.c.leader().Server.Leader().TransferTo(t.Context(), victim.ID()))
 		s.c.must("the new leader", func() bool { return victim.Backups.OnDuty() })
 		_, err := victim.Backups.BackupNow(operator.context(t.Context()), &keelsonv1.BackupNowRequest{Wait: true})
 		if err == nil {
@@ -179,9 +179,9 @@ func TestWrongDataStartsNoChain(t *testing.T) {
 		victim := s.follower().process.Load()
 		b.set(true)
 		s.diverge(victim.ID())
-		must(t, s.c.leader().Server.Cluster.Leader.TransferTo(t.Context(), victim.ID()))
+		must(t, s.c.leader().Server.Leader().TransferTo(t.Context(), victim.ID()))
 		s.c.must("the new leader", func() bool { return victim.Backups.OnDuty() })
-		must(t, b.disk.RemoveAll("/backups/"+victim.Server.Generation().ID.String()))
+		must(t, b.disk.RemoveAll("/backups/"+victim.Server.Generation.Current().ID.String()))
 		b.set(false)
 		_, err := victim.Backups.BackupNow(operator.context(t.Context()), &keelsonv1.BackupNowRequest{AcceptLoss: true})
 		if err == nil || !strings.Contains(err.Error(), "differs") {
@@ -317,7 +317,7 @@ func TestBackupReadStaysInside(t *testing.T) {
 				t.Errorf("reading %s: got %d bytes and %v, want %d bytes", o.Name, n, err, o.Bytes)
 			}
 		}
-		id := l.Server.Generation().ID.String()
+		id := l.Server.Generation.Current().ID.String()
 		for name, want := range map[string]errs.Code{
 			"other": errs.InvalidArgument, "../secret": errs.InvalidArgument, "/secret": errs.InvalidArgument,
 			id + "/../../secret": errs.InvalidArgument, id + `/..\..\secret`: errs.InvalidArgument,
@@ -336,7 +336,7 @@ func TestBackupReadStaysInside(t *testing.T) {
 func TestEmptyMemberWaitsForBackups(t *testing.T) {
 	inBackedUp(t, 1, func(t *testing.T, s *scenario, b *bucket) {
 		machine := s.c.present()[0]
-		id := s.c.leader().Server.Generation().ID
+		id := s.c.leader().Server.Generation.Current().ID
 		s.stop(machine)
 		machine.disk = memfs.NewMem()
 		for _, away := range []bool{false, true} {

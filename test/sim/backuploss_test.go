@@ -57,7 +57,7 @@ func TestVanishedBackups(t *testing.T) {
 			p := machine.process.Load()
 			s.c.must("the restarted member to lead", func() bool {
 				if l := s.c.leader(); l != nil && l != p {
-					_ = l.Server.Cluster.Leader.TransferTo(t.Context(), p.ID())
+					_ = l.Server.Leader().TransferTo(t.Context(), p.ID())
 				}
 				return p.Backups.OnDuty()
 			})

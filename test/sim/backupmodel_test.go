@@ -78,7 +78,7 @@ func TestExpiredGenerationIsNotContinued(t *testing.T) {
 		m.killAll()
 		m.rollBackTo(m.copies[0])
 		m.startAll()
-		m.c.must("a new generation", func() bool { return m.leader().Server.Generation().ID != old })
+		m.c.must("a new generation", func() bool { return m.leader().Server.Generation.Current().ID != old })
 		m.audit()
 	})
 }
@@ -480,7 +480,7 @@ func (m *backupModel) moveLeader() {
 	ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 	defer cancel()
 	// The transfer may time out if the target is still catching up.
-	_, _ = from.Server.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(to.process.Load().ID())})
+	_, _ = from.Server.Maintenance.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(to.process.Load().ID())})
 }
 
 // loseMember takes a member away, usually the leader. A frozen or isolated leader can still reach the store.
@@ -636,7 +636,7 @@ func (m *backupModel) savePromptly() {
 func (m *backupModel) saveCopies() {
 	var file []byte
 	ctx := operator.context(context.Background())
-	must(m.t, m.leader().Server.Snapshot(ctx, &pb.SnapshotRequest{}, func(r *pb.SnapshotResponse) error {
+	must(m.t, m.leader().Server.Maintenance.Snapshot(ctx, &pb.SnapshotRequest{}, func(r *pb.SnapshotResponse) error {
 		file = append(file, r.Blob...)
 		return nil
 	}))
@@ -672,7 +672,7 @@ func (m *backupModel) beginLine(want modelData) {
 	if !maps.Equal(got, want.keys) {
 		m.t.Fatalf("the new cluster has the keys %v, want %v", got, want.keys)
 	}
-	if id := m.leader().Server.Generation().ID; id == 0 || m.lines[id] != nil {
+	if id := m.leader().Server.Generation.Current().ID; id == 0 || m.lines[id] != nil {
 		m.t.Fatalf("the new cluster has generation %s, want a new one", id)
 	}
 	m.line = &line{[]modelState{{modelData: want, revision: r.Header.Revision, sent: m.now()}}}

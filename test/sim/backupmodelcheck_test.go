@@ -54,7 +54,7 @@ func (m *backupModel) observeGenerations() {
 		}
 	}
 	if l := m.c.leader(); l != nil && l.node != m.absent && l.serves() {
-		id := l.Server.Generation().ID
+		id := l.Server.Generation.Current().ID
 		if m.generation != 0 && id != m.generation && !m.rolledBack && !m.tampered {
 			m.t.Fatalf("the generation changed from %s to %s, but nothing was rolled back", m.generation, id)
 		}

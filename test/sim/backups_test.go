@@ -200,7 +200,7 @@ func (s *scenario) saved(b *bucket, revision int64) *backup.Generation {
 			return false
 		}
 		var err error
-		g, err = backup.NewRepository(b.Store, nil).Generation(context.Background(), l.Server.Generation().ID)
+		g, err = backup.NewRepository(b.Store, nil).Generation(context.Background(), l.Server.Generation.Current().ID)
 		must(s.t, err)
 		last, ok := g.LastChain()
 		return ok && last.End.Revision >= revision

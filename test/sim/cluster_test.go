@@ -154,7 +154,7 @@ func (c *cluster) leader() (best *process) {
 		if l == nil {
 			continue
 		}
-		st, err := l.Server.Status(operator.context(context.Background()), &pb.StatusRequest{})
+		st, err := l.Server.Maintenance.Status(operator.context(context.Background()), &pb.StatusRequest{})
 		if err == nil && st.Leader == uint64(l.ID()) && st.RaftTerm > term {
 			best, term = l, st.RaftTerm
 		}

@@ -39,7 +39,7 @@ func TestDivergence(t *testing.T) {
 
 		victim := s.b.process.Load().ID()
 		s.diverge(victim)
-		must(t, s.c.leader().Server.Cluster.Leader.TransferTo(t.Context(), victim))
+		must(t, s.c.leader().Server.Leader().TransferTo(t.Context(), victim))
 		if !s.c.until(10*time.Second+time.Second/4, s.b.isWithdrawn) {
 			t.Fatal("the member did not withdraw within one digest interval")
 		}
@@ -127,7 +127,7 @@ func TestDivergenceRepaired(t *testing.T) {
 					l, start := s.b.process.Load(), time.Now()
 					s.diverge(l.ID())
 					if leads {
-						must(t, s.c.leader().Server.Cluster.Leader.TransferTo(t.Context(), l.ID()))
+						must(t, s.c.leader().Server.Leader().TransferTo(t.Context(), l.ID()))
 					}
 					err := s.whileWriting(func() error {
 						select {
@@ -248,7 +248,7 @@ func TestCopyIsNoWitness(t *testing.T) {
 				s.diverge(victim)
 				if !copiedBefore {
 					s.write(100)
-					must(t, s.c.leader().Server.Cluster.Leader.TransferTo(t.Context(), victim))
+					must(t, s.c.leader().Server.Leader().TransferTo(t.Context(), victim))
 				}
 				s.revive(copied)
 				passTime(t.Context(), 25*time.Second)

@@ -256,7 +256,7 @@ func moveLeader(h *history, rng *rand.Rand) (end func()) {
 			ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 			defer cancel()
 			// An error is acceptable, because the leader may have changed or the target may be down.
-			_, err := l.Server.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(to.ID())})
+			_, err := l.Server.Maintenance.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(to.ID())})
 			h.c.journal.note("leadership from %s to %s: %v", l.node.name, to.node.name, err)
 		}
 	})
@@ -285,7 +285,7 @@ func defragment(h *history, rng *rand.Rand) (end func()) {
 		ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 		defer cancel()
 		_, err := b.ask(ctx, func(l *process) error {
-			_, err := l.Server.Defragment(ctx, &pb.DefragmentRequest{})
+			_, err := l.Server.Maintenance.Defragment(ctx, &pb.DefragmentRequest{})
 			return err
 		})
 		h.c.journal.note("defragmentation of %s: %v", b.name, err)

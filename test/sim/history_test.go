@@ -295,11 +295,11 @@ func (c *cluster) states(revision int64) (all []consistency.MemberEnd) {
 	for _, b := range c.present() {
 		ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 		_, err := b.ask(ctx, func(l *process) error {
-			hash, err := l.Server.HashKV(ctx, &pb.HashKVRequest{Revision: revision})
+			hash, err := l.Server.Maintenance.HashKV(ctx, &pb.HashKVRequest{Revision: revision})
 			if err != nil {
 				return err
 			}
-			st, err := l.Server.Status(ctx, &pb.StatusRequest{})
+			st, err := l.Server.Maintenance.Status(ctx, &pb.StatusRequest{})
 			if err != nil {
 				return err
 			}

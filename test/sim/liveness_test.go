@@ -156,7 +156,7 @@ func damageNeededEntry(h *history, _ *rand.Rand, b, other *node) (end func()) {
 			if now != nil && now != l {
 				ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
 				defer cancel()
-				_, _ = now.Server.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(l.ID())}) // retried on failure
+				_, _ = now.Server.Maintenance.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(l.ID())}) // retried on failure
 			}
 			return now == l
 		})

@@ -228,7 +228,7 @@ func (s *scenario) equal() {
 	must(s.t, s.settles(whole))
 	hashes := map[uint32]bool{}
 	for _, b := range s.c.present() {
-		r, err := b.process.Load().Server.HashKV(operator.context(context.Background()), &pb.HashKVRequest{})
+		r, err := b.process.Load().Server.Maintenance.HashKV(operator.context(context.Background()), &pb.HashKVRequest{})
 		must(s.t, err)
 		hashes[r.Hash] = true
 	}

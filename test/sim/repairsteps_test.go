@@ -42,7 +42,7 @@ func TestRepairStepsRejected(t *testing.T) {
 			}
 			ask := func(step, kind string, m membership.Member, want string) {
 				t.Helper()
-				b, err := json.Marshal(map[string]any{"kind": kind, "member": m, "generation": l.Server.Generation().ID})
+				b, err := json.Marshal(map[string]any{"kind": kind, "member": m, "generation": l.Server.Generation.Current().ID})
 				must(t, err)
 				s.c.must(step+" to answer "+want, func() bool {
 					w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, repair.Path+step, bytes.NewReader(b))

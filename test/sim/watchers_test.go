@@ -87,7 +87,7 @@ func (ws *watchers) reachedAt(b *node) int64 {
 // follow opens one watch and receives its events until the watch ends or the member process exits.
 func (w *watcher) follow(ctx context.Context, l *process) {
 	all := base.KeyRange{Key: []byte{0}, End: []byte{0}}
-	if reason, ok := l.Server.WatchRejectionNow(operator, all); !ok || reason != "" {
+	if reason, ok := l.Server.Callers().WatchRejectionNow(operator, all); !ok || reason != "" {
 		w.node.c.problem("%s refuses a watch of root: %s", w.node.name, reason)
 	}
 	s := newPumped(l.Hub())

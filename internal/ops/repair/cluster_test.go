@@ -182,7 +182,7 @@ func (c *cluster) requestFor(uri string, m membership.Member) any {
 	if strings.HasSuffix(uri, "replace") || strings.HasSuffix(uri, "promote") {
 		kind = scrub.Identity
 	}
-	return map[string]any{"kind": kind, "last": 1000, "member": m, "generation": c.members[0].Server.Generation().ID}
+	return map[string]any{"kind": kind, "last": 1000, "member": m, "generation": c.members[0].Server.Generation.Current().ID}
 }
 
 // TestPeerPortServesOnlyMembers makes the same requests as a stranger and as a stopped member.

@@ -16,7 +16,7 @@ import (
 	"keelson/internal/storage/datadir"
 )
 
-func (c *cluster) generation(i int) base.Generation { return c.members[i].Server.Generation() }
+func (c *cluster) generation(i int) base.Generation { return c.members[i].Server.Generation.Current() }
 
 // wipeMajority stops all members, and lets members 0 and 1 bootstrap the cluster again with the same flags.
 func (c *cluster) wipeMajority() {
@@ -112,10 +112,10 @@ func TestMemberCatchesUpWithForks(t *testing.T) {
 			})
 			c.stop(2)
 			first, leader := c.generation(0).ID, c.members[0].Server
-			must(t, leader.ForkGeneration(t.Context(), first, 2))
+			must(t, leader.Generation.Fork(t.Context(), first, 2))
 			second := c.generation(0).ID
-			must(t, leader.ForkGeneration(t.Context(), second, 2))
-			must(t, leader.ForkGeneration(t.Context(), first, 2)) // out of date, so it has no effect
+			must(t, leader.Generation.Fork(t.Context(), second, 2))
+			must(t, leader.Generation.Fork(t.Context(), first, 2)) // out of date, so it has no effect
 			want := c.generation(0)
 			if second == first || want.Parent != second || want.Reason != base.ReasonFork || want.BranchRevision != 2 {
 				t.Fatalf("generation after two forks = %+v, want a fork of %s at revision 2", want, second)

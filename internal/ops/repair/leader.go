@@ -71,7 +71,7 @@ func (l *Leader) admit(w http.ResponseWriter, r *http.Request, req *request) err
 	if err != nil {
 		return err
 	}
-	if err := checkGeneration(req.Generation, l.Server.Generation().ID); err != nil {
+	if err := checkGeneration(req.Generation, l.Server.Generation.Current().ID); err != nil {
 		return err
 	}
 	req.Member.PeerURLs = damaged.PeerURLs // a repair never moves a member

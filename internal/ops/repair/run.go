@@ -114,7 +114,7 @@ func (m *Manager) fence(ctx context.Context, s *server.Server, d scrub.Damage) e
 	}
 	return m.agree(ctx, &job{
 		request: request{
-			Kind: scrub.Divergence, Cluster: c.ClusterID, Generation: s.Generation().ID,
+			Kind: scrub.Divergence, Cluster: c.ClusterID, Generation: s.Generation.Current().ID,
 			Member: membership.Member{ID: c.ID, Name: m.Name},
 		},
 		Damage: d, Peers: m.withPeers(nil, c.Members.All()),

@@ -112,3 +112,23 @@ func (r *Resolver) check(ctx context.Context, check func(auth.Caller) error) err
 	}
 	return check(who)
 }
+
+// Known returns the user of a call. If authentication is enabled, it returns an error for a call without
+// a user.
+func (r *Resolver) Known(ctx context.Context) (auth.Caller, error) {
+	who, err := r.Of(ctx)
+	if err == nil {
+		err = who.CheckKnown()
+	}
+	return who, err
+}
+
+// Name returns the name that a client has logged in with. It returns "" if the client has not logged in or
+// authentication is disabled.
+func (r *Resolver) Name(c Client) string {
+	who, err := r.Now(c)
+	if err != nil {
+		return ""
+	}
+	return who.Name()
+}

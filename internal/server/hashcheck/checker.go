@@ -42,7 +42,11 @@ type Config struct {
 	Leader  *leader.Tracker
 	Peers   Peers
 	Member  Member
-	Ready   <-chan struct{} // closed when the member has caught up after startup
+	// Digests are the member's own digests, in which the apply goroutine notes each entry.
+	Digests *Digests
+	// RequestCheckpoint asks for a checkpoint without waiting for it.
+	RequestCheckpoint func()
+	Ready             <-chan struct{} // closed when the member has caught up after startup
 	// SetDiverged records whether this member's data differs from the majority's. While it does, the member stops
 	// serving clients. SetDiverged must not block.
 	SetDiverged func(bool)
@@ -68,12 +72,8 @@ type Peers interface {
 type Member interface {
 	// Linearize waits until everything that is committed now is applied here.
 	Linearize(ctx context.Context) error
-	// Digests returns the digests of this member.
-	Digests(ctx context.Context) (peerapi.DigestReply, error)
-	// AgreeDigest adopts the other members' digest for an entry. See Digests.Agree.
-	AgreeDigest(ctx context.Context, at peerapi.Digest) error
-	// ConfirmDigests calls Digests.Confirm and persists the result.
-	ConfirmDigests(ctx context.Context, others map[base.MemberID]peerapi.DigestReply) error
+	// OnApply runs f on the apply goroutine, between batches, and returns when it has run.
+	OnApply(ctx context.Context, f func()) error
 	// Propose puts a request into the log and waits until it is applied.
 	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
 }

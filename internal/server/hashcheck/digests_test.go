@@ -34,19 +34,10 @@ func (m *digestMember) apply(n int) {
 	}
 }
 
-func (m *digestMember) AgreeDigest(_ context.Context, at peerapi.Digest) error {
-	m.Agree(at)
+func (m *digestMember) OnApply(_ context.Context, f func()) error {
+	f()
 	return nil
 }
-
-func (m *digestMember) ConfirmDigests(_ context.Context, others map[base.MemberID]peerapi.DigestReply) error {
-	m.Confirm(others)
-	return nil
-}
-
-type digestReader struct{ *digestMember }
-
-func (m digestReader) Digests(context.Context) (peerapi.DigestReply, error) { return m.Reply(), nil }
 
 // digestPeers maps URLs to members, with nil for an etcd member. Other URLs are unreachable.
 type digestPeers map[string]*digestMember
@@ -116,7 +107,8 @@ func TestAgree(t *testing.T) {
 				all = append(
 					all,
 					New(
-						Config{ID: base.MemberID(id), Members: members, Peers: peers, Member: digestReader{m}, RequestTimeout: time.Hour,
+						Config{ID: base.MemberID(id), Members: members, Peers: peers, Member: m, Digests: &m.Digests,
+							RequestTimeout: time.Hour, RequestCheckpoint: func() {},
 							SetDiverged: func(bool) {}, Clock: clock.Real{}, Life: life, Logger: zap.NewNop()},
 					),
 				)
@@ -124,7 +116,7 @@ func TestAgree(t *testing.T) {
 			for range 3 {
 				for i, k := range all {
 					if i+1 != c.away {
-						k.Member.(digestReader).apply(100 * (i + 1)) // some are behind
+						k.Member.(*digestMember).apply(100 * (i + 1)) // some are behind
 						k.CompareDigests(t.Context())
 					}
 				}

@@ -71,7 +71,7 @@ type peerDigests struct {
 // while it is outvoted. It never raises an alarm, because that would stop the healthy members too.
 func (c *Checker) CompareDigests(ctx context.Context) {
 	peers := c.askDigests(ctx)
-	own, err := c.Member.Digests(ctx) // read ours last, because the other members may be behind
+	own, err := c.Digests(ctx) // read ours last, because the other members may be behind
 	if err != nil {
 		return // the member is stopping
 	}
@@ -82,7 +82,7 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 	for _, p := range peers {
 		theirs, ours, ok := common(p.reply, own)
 		if ok && theirs.Since > ours.Since { // the peer took over etcd's data, while this member replayed the log
-			_ = c.Member.AgreeDigest(ctx, theirs) // fails only if the member stops
+			c.agreeDigest(ctx, theirs)
 			return
 		}
 	}
@@ -91,7 +91,7 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 		for _, p := range peers {
 			others[p.id] = p.reply
 		}
-		_ = c.Member.ConfirmDigests(ctx, others) // fails only if the member stops
+		c.confirmDigests(ctx, others)
 	}
 	c.conclude(own, peers)
 }
@@ -196,14 +196,14 @@ func (c *Checker) beginDigests(ctx context.Context, own peerapi.DigestReply, pee
 	first := true
 	for _, p := range peers {
 		if theirs, _, ok := common(p.reply, own); ok {
-			_ = c.Member.AgreeDigest(ctx, theirs) // fails only if the member stops
+			c.agreeDigest(ctx, theirs)
 			return
 		}
 		first = first && (errors.Is(p.err, peerapi.ErrNoDigests) || p.err == nil && !p.reply.Known && c.ID < p.id)
 	}
 	if first {
 		at := own.Points[0].Index
-		_ = c.Member.AgreeDigest(ctx, peerapi.Digest{Index: at, Since: at})
+		c.agreeDigest(ctx, peerapi.Digest{Index: at, Since: at})
 	}
 }
 

@@ -82,7 +82,7 @@ func parseProvenance(b []byte, owner base.MemberID) provenance {
 // has already outvoted it. Members without digests may not vote, because nothing shows where their data
 // came from.
 func (c *Checker) CheckWitnesses(ctx context.Context, against base.MemberID) error {
-	own, err := c.Member.Digests(ctx)
+	own, err := c.Digests(ctx)
 	if err != nil {
 		return err
 	}

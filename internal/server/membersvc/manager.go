@@ -29,7 +29,7 @@ type Config struct {
 	Strict bool
 	// Alone means that the member has no peer transport, so no other member can join.
 	Alone bool
-	// RequestTimeout is the timeout of Member.ProposeAttributes.
+	// RequestTimeout is the timeout of ProposeAttributes.
 	RequestTimeout time.Duration
 
 	Members *membership.Store
@@ -37,6 +37,8 @@ type Config struct {
 	Callers *caller.Resolver
 	Peers   Peers
 	Member  Member
+	// ProposeAttributes puts a request into the log and waits until it is applied.
+	ProposeAttributes func(context.Context, *membershippb.ClusterMemberAttrSetRequest) error
 	// Progress reports how much of the log each member has. It returns false if this member is not the leader or ctx
 	// is done.
 	Progress func(ctx context.Context) (replica.Progress, bool)
@@ -64,10 +66,8 @@ type Peers interface {
 type Member interface {
 	// Linearize waits until everything that is committed now is applied here.
 	Linearize(ctx context.Context) error
-	// ProposeAttributes puts a request into the log and waits until it is applied.
-	ProposeAttributes(ctx context.Context, req *membershippb.ClusterMemberAttrSetRequest) error
-	// ProposeChange does the same for a membership change, without a timeout, and returns the resulting members.
-	// It assigns cc an ID. It returns replica.ErrConfPending while another change is in progress.
+	// ProposeChange proposes a membership change, waits without a timeout until it is applied, and returns the
+	// resulting members. It assigns cc an ID. It returns replica.ErrConfPending while another change is in progress.
 	ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]membership.Member, error)
 }
 

@@ -127,10 +127,8 @@ func TestRemoved(t *testing.T) {
 	}
 }
 
-// silent is a Member whose proposals get no response.
-type silent struct{ Member }
-
-func (silent) ProposeAttributes(ctx context.Context, _ *membershippb.ClusterMemberAttrSetRequest) error {
+// proposeSilently is a proposal that gets no response.
+func proposeSilently(ctx context.Context, _ *membershippb.ClusterMemberAttrSetRequest) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -144,7 +142,7 @@ func TestPublishedInState(t *testing.T) {
 	}{{"m", "a", true}, {"", "", false}, {"m", "b", false}, {"n", "a", false}} {
 		members := membership.NewStore(1)
 		m, _, _ := newFollower(members)
-		m.Member, m.Name, m.ClientURLs = silent{}, "m", []string{"a"}
+		m.ProposeAttributes, m.Name, m.ClientURLs = proposeSilently, "m", []string{"a"}
 		members.Apply(
 			raftpb.ConfChangeAddNode,
 			membership.Change{Member: membership.Member{ID: ownID, Name: c.name, ClientURLs: []string{c.url}}},

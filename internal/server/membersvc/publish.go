@@ -69,7 +69,7 @@ func (m *Manager) publish(req *membershippb.ClusterMemberAttrSetRequest) error {
 		case <-ctx.Done():
 		}
 	}()
-	err := m.Member.ProposeAttributes(ctx, req)
+	err := m.ProposeAttributes(ctx, req)
 	if own, ok := m.Members.Get(m.ID); err != nil && ctx.Err() != nil && !m.Life.Stopping() && ok &&
 		own.Name == membership.ValidName(m.Name) && slices.Equal(own.ClientURLs, m.ClientURLs) {
 		return nil

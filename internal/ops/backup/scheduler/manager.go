@@ -245,7 +245,7 @@ func (m *Manager) step(ctx context.Context) error {
 		}
 		m.wrongData = false
 	}
-	if m.duty != nil && m.duty.generation != m.Server.Generation().ID {
+	if m.duty != nil && m.duty.generation != m.Server.Generation.Current().ID {
 		m.resign()
 	}
 	if m.duty != nil {
@@ -296,7 +296,7 @@ func (m *Manager) follow(ctx context.Context) {
 	m.baseRetry.reset()
 	m.update(func() { m.mu.chainErr, m.mu.baseErr, m.mu.recheckErr, m.mu.cleanupErr = nil, nil, nil, nil })
 
-	id := m.Server.Generation().ID
+	id := m.Server.Generation.Current().ID
 	wantsReceipt := !m.Receipt.isDurable(id) && !m.lookRetry.waiting(m.Clock.Now())
 	wantsRelease := m.LogInterval > 0 && m.elapsed(m.followed, followPause)
 	if id == 0 || !wantsReceipt && !wantsRelease {

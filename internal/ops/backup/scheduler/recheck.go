@@ -35,7 +35,7 @@ func newRechecker(m *Manager) *rechecker {
 // round reads the files that are new, and the share of the others whose turn it is.
 func (r *rechecker) round(ctx context.Context) {
 	r.count++
-	id := r.Server.Generation().ID
+	id := r.Server.Generation.Current().ID
 	if id == 0 || !r.OnDuty() {
 		r.seen = nil
 		return

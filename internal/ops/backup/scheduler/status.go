@@ -39,7 +39,7 @@ const (
 
 // check returns an error if there are no automatic backups, or the caller does not have the role root.
 func (m *Manager) check(ctx context.Context) error {
-	if err := m.Server.CheckRoot(ctx); err != nil {
+	if err := m.Server.Callers().CheckRoot(ctx); err != nil {
 		return err
 	}
 	if m.Store == nil {
@@ -82,7 +82,7 @@ func (m *Manager) status(ctx context.Context) *keelsonv1.BackupStatusResponse {
 		r.Recipients = 1
 	}
 	m.describeMember(r)
-	id := m.Server.Generation().ID
+	id := m.Server.Generation.Current().ID
 	if id == 0 {
 		r.Problems = []string{errNoGeneration.Error()}
 		return r.BackupStatusResponse
@@ -279,7 +279,7 @@ func (m *Manager) BackupCheck(
 	if err := m.repo.CheckAccess(ctx, m.MemberID); err != nil {
 		return nil, storeError(err)
 	}
-	if id := m.Server.Generation().ID; id != 0 {
+	if id := m.Server.Generation.Current().ID; id != 0 {
 		if _, err := m.repo.Recheck(ctx, id, nil); err != nil {
 			return nil, storeError(err)
 		}

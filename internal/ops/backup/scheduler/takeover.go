@@ -59,7 +59,7 @@ func (m *Manager) takeOver(ctx context.Context) error {
 	m.Logger.Warn(reason+"; starting a new generation and keeping the old backups",
 		zap.Stringer("generation", foreign.ID), zap.Int64("backed-up-revision", foreign.Newest.Revision),
 		zap.Int64("revision", m.revision()))
-	if err := m.Server.ForkGeneration(ctx, foreign.ID, 0); err != nil {
+	if err := m.Server.Generation.Fork(ctx, foreign.ID, 0); err != nil {
 		return fmt.Errorf("start a new generation: %w", err)
 	}
 	foreign, err = m.tryTakeOver(ctx)
@@ -84,7 +84,7 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 	if err := m.confirmDuty(ctx); err != nil {
 		return nil, err
 	}
-	generation := m.Server.Generation()
+	generation := m.Server.Generation.Current()
 	if generation.ID == 0 {
 		return nil, errNoGeneration
 	}
@@ -101,7 +101,7 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 	if err := m.confirmDuty(ctx); err != nil {
 		return nil, err
 	}
-	if m.Server.Generation().ID != generation.ID {
+	if m.Server.Generation.Current().ID != generation.ID {
 		return nil, errNotOnDuty
 	}
 	if g.Expired() {

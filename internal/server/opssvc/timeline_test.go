@@ -1,4 +1,4 @@
-package server
+package opssvc
 
 import (
 	"testing"
@@ -12,7 +12,7 @@ import (
 // stale before that.
 func TestTimelineBeginsWhenReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, false, nil)
+		f := newFixture(t)
 		synctest.Wait()
 		f.clock.Advance(time.Second)
 		close(f.ready)
@@ -26,7 +26,7 @@ func TestTimelineBeginsWhenReady(t *testing.T) {
 // TestTimelinePausesWithoutLeader checks that a member that is cut off does not claim that nothing has been written.
 func TestTimelinePausesWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t, false, nil)
+		f := newFixture(t)
 		close(f.ready)
 		synctest.Wait()
 		began := f.clock.Now()

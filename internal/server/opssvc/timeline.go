@@ -1,4 +1,4 @@
-package server
+package opssvc
 
 import (
 	"context"
@@ -17,26 +17,11 @@ const SectionTimes = "times"
 // maxNotePause is the longest pause between two points after which the member trusts its revision to be current.
 const maxNotePause = 5 * timeline.Step
 
-// catchesUp waits until the member has applied everything that is committed, and reports whether it has. Unlike
-// Linearize, it does not count or log a failure, because no client is waiting.
-func (s *Server) catchesUp() bool {
-	if s.linearNow() {
-		return true
-	}
-	r := s.reads.Join()
+// RunTimeline fills the Timeline until the member stops.
+func (s *Service) RunTimeline() {
 	select {
-	case <-r.Done():
-		return r.Err() == nil
-	case <-s.life.Done():
-		return false
-	}
-}
-
-// noteRevisions fills the Timeline until the server stops.
-func (s *Server) noteRevisions() {
-	select {
-	case <-s.ready: // until then, the revision may be stale
-	case <-s.life.Done():
+	case <-s.cfg.Ready: // until then, the revision may be stale
+	case <-s.cfg.Life.Done():
 		return
 	}
 	t := s.cfg.Clock.NewTicker(timeline.Step)
@@ -46,24 +31,26 @@ func (s *Server) noteRevisions() {
 		s.cfg.Guard.Run("timeline", func() {
 			// A member that was paused or cut off has a stale revision, which must not be given the current time.
 			interrupted := !last.IsZero() && s.cfg.Clock.Now().Sub(last) > maxNotePause
-			if !last.IsZero() && !s.HasLeader() || interrupted && !s.catchesUp() {
+			if !last.IsZero() && !s.cfg.Member.HasLeader() || interrupted && !s.cfg.CatchUp() {
 				return
 			}
-			revision := s.revision()
+			v := s.cfg.KV.View()
+			revision := v.Revision()
+			v.Release()
 			last = s.cfg.Clock.Now() // after the revision, so that a time never selects a later write
 			s.times.Note(last, revision)
 		})
 		select {
 		case <-t.C():
-		case <-s.life.Done():
+		case <-s.cfg.Life.Done():
 			return
 		}
 	}
 }
 
-// restoreTimes loads the Timeline from a checkpoint. The Timeline is only informational, so malformed data is
+// RestoreTimes loads the Timeline from a checkpoint. The Timeline is only informational, so malformed data is
 // ignored.
-func (s *Server) restoreTimes(sections []checkpoint.Section) {
+func (s *Service) RestoreTimes(sections []checkpoint.Section) {
 	for _, sec := range sections {
 		if sec.Name == SectionTimes {
 			_ = s.times.Restore(sec.Data)
@@ -71,15 +58,20 @@ func (s *Server) restoreTimes(sections []checkpoint.Section) {
 	}
 }
 
+// TimesSection returns the Timeline as a checkpoint section.
+func (s *Service) TimesSection() checkpoint.Section {
+	return checkpoint.Section{Name: SectionTimes, Data: s.times.AppendTo(nil)}
+}
+
 // RevisionAt implements rpc.Operations.
-func (s *Server) RevisionAt(
+func (s *Service) RevisionAt(
 	ctx context.Context,
 	r *keelsonv1.RevisionAtRequest,
 ) (*keelsonv1.RevisionAtResponse, error) {
-	if err := s.callers.CheckKnown(ctx); err != nil {
+	if err := s.cfg.Callers.CheckKnown(ctx); err != nil {
 		return nil, err
 	}
-	v := s.kv.View()
+	v := s.cfg.KV.View()
 	defer v.Release()
 	out := &keelsonv1.RevisionAtResponse{CompactRevision: max(v.CompactRevision(), 0)}
 	if first, _ := s.times.At(time.Time{}); first.Revision > 0 {
@@ -102,13 +94,13 @@ func (s *Server) RevisionAt(
 const maxHistory = 1000
 
 // History implements rpc.Operations.
-func (s *Server) History(ctx context.Context, r *keelsonv1.HistoryRequest) (*keelsonv1.HistoryResponse, error) {
+func (s *Service) History(ctx context.Context, r *keelsonv1.HistoryRequest) (*keelsonv1.HistoryResponse, error) {
 	if len(r.Key) == 0 {
 		return nil, errs.ErrEmptyKey
 	}
-	v := s.kv.View() // before the check, so that the data is not newer than the permission
+	v := s.cfg.KV.View() // before the check, so that the data is not newer than the permission
 	defer v.Release()
-	who, err := s.callers.Of(ctx)
+	who, err := s.cfg.Callers.Of(ctx)
 	if err == nil {
 		err = who.CheckRead(base.KeyRange{Key: r.Key})
 	}

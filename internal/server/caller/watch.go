@@ -1,4 +1,4 @@
-package server
+package caller
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
-	"keelson/internal/server/caller"
 	"keelson/internal/state/auth"
 )
 
@@ -17,14 +16,14 @@ import (
 // revoked later.
 
 // WatchRejection returns the cancel_reason for a client that may not watch a range, or "" if the client may.
-func (s *Server) WatchRejection(ctx context.Context, keys base.KeyRange) (reason string) {
-	who, err := s.callers.Of(ctx)
+func (r *Resolver) WatchRejection(ctx context.Context, keys base.KeyRange) (reason string) {
+	who, err := r.Of(ctx)
 	return watchRejection(who, err, keys)
 }
 
 // WatchRejectionNow is the non-blocking form of WatchRejection. The ok result is false if it would have to wait.
-func (s *Server) WatchRejectionNow(c caller.Client, keys base.KeyRange) (reason string, ok bool) {
-	who, err := s.callers.Now(c)
+func (r *Resolver) WatchRejectionNow(c Client, keys base.KeyRange) (reason string, ok bool) {
+	who, err := r.Now(c)
 	if errors.Is(err, auth.ErrAhead) {
 		return "", false
 	}

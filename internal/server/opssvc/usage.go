@@ -1,4 +1,4 @@
-package server
+package opssvc
 
 import (
 	"context"
@@ -32,8 +32,8 @@ func newUsageCount() usageCount {
 }
 
 // Usage implements rpc.Operations. It needs only the published view.
-func (s *Server) Usage(ctx context.Context, r *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error) {
-	if err := s.callers.CheckRoot(ctx); err != nil {
+func (s *Service) Usage(ctx context.Context, r *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error) {
+	if err := s.cfg.Callers.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
 	return s.CountKeys(ctx, r)
@@ -41,7 +41,7 @@ func (s *Server) Usage(ctx context.Context, r *keelsonv1.UsageRequest) (*keelson
 
 // CountKeys is Usage without the permission check, for the member itself. The response may be shared, so the
 // caller must not modify it.
-func (s *Server) CountKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error) {
+func (s *Service) CountKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error) {
 	var last lastUsage
 	select {
 	case last = <-s.usage:
@@ -65,9 +65,9 @@ func (s *Server) CountKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*kee
 	return resp, nil
 }
 
-func (s *Server) countKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error) {
+func (s *Service) countKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error) {
 	start := s.cfg.Clock.Now()
-	v := s.kv.View()
+	v := s.cfg.KV.View()
 	defer v.Release()
 	tally := usage.New(r)
 	if err := v.Sizes(ctx, base.PrefixRange(r.Prefix), func(key []byte, k mvcc.KeySizes) {
@@ -75,9 +75,9 @@ func (s *Server) countKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*kee
 	}); err != nil {
 		return nil, err
 	}
-	sizes := s.Log().Stats()
+	sizes := s.cfg.Member.Log().Stats()
 	out := &keelsonv1.UsageResponse{
-		MemberId: uint64(s.cfg.MemberID), MemberName: s.cfg.Name,
+		MemberId: uint64(s.cfg.ID), MemberName: s.cfg.Name,
 		Revision: v.Revision(), CompactRevision: max(v.CompactRevision(), 0),
 		DbSize: sizes.Bytes, DbSizeInUse: sizes.LiveBytes, DbSizeQuota: max(s.cfg.QuotaBytes, 0),
 		UnixMs: start.UnixMilli(), TookUs: s.cfg.Clock.Now().Sub(start).Microseconds(),

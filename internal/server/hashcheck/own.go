@@ -1,0 +1,44 @@
+package hashcheck
+
+import (
+	"context"
+
+	"keelson/internal/base"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/storage/checkpoint"
+)
+
+// SectionDigest names the optional checkpoint section that holds the digest of the state. See Digests.
+const SectionDigest = "digest"
+
+// RestoreDigests resets the member's digests to the digest stored in a checkpoint. It must be called before the
+// apply goroutine starts, or on that goroutine.
+func (c *Checker) RestoreDigests(sections []checkpoint.Section, applied base.Index) {
+	ck := checkpoint.Checkpoint{Sections: sections}
+	data, _ := ck.Section(SectionDigest)
+	c.Config.Digests.Restore(c.ID, data, applied, c.KV.Digest())
+}
+
+// Digests returns the digests of this member.
+func (c *Checker) Digests(ctx context.Context) (peerapi.DigestReply, error) {
+	var r peerapi.DigestReply
+	if err := c.Member.OnApply(ctx, func() { r = c.Config.Digests.Reply() }); err != nil {
+		return peerapi.DigestReply{}, err // the function may still run
+	}
+	r.Outvoted = c.Equality().Outvoted
+	return r, nil
+}
+
+// agreeDigest adopts the other members' digest for an entry. See Digests.Agree.
+func (c *Checker) agreeDigest(ctx context.Context, at peerapi.Digest) {
+	_ = c.Member.OnApply(ctx, func() { c.Config.Digests.Agree(at) }) // fails only if the member stops
+}
+
+// confirmDigests calls Digests.Confirm and persists the result.
+func (c *Checker) confirmDigests(ctx context.Context, others map[base.MemberID]peerapi.DigestReply) {
+	_ = c.Member.OnApply(ctx, func() { // fails only if the member stops
+		if c.Config.Digests.Confirm(others) {
+			c.RequestCheckpoint()
+		}
+	})
+}
