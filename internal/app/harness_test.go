@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"runtime/pprof"
 	"testing"
 	"time"
 
@@ -73,7 +74,8 @@ func keyIn(variable string) string {
 // noEtcd is a LockDB for simulated disks.
 func noEtcd(string, time.Duration) (io.Closer, error) { return io.NopCloser(nil), nil }
 
-// awaitReady waits until the member serves.
+// awaitReady waits until the member serves. The error for a timeout includes the member's raft state and the stacks
+// of all goroutines, because such a failure may be too rare to reproduce.
 func awaitReady(m *Member) error {
 	select {
 	case <-m.Server.Ready():
@@ -81,7 +83,11 @@ func awaitReady(m *Member) error {
 	case err := <-m.Server.Failure():
 		return err
 	case <-time.After(patience):
-		return fmt.Errorf("the member is not ready after %v", patience)
+		var stacks bytes.Buffer
+		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1) // writing to a buffer cannot fail
+		return fmt.Errorf("the member is not ready after %v: raft state %+v, committed %d, applied %d, %d members\n%s",
+			patience, m.replica.State(), m.replica.Committed(), m.Server.Applied(),
+			len(m.Server.Machine().Members.All()), &stacks)
 	}
 }
 
