@@ -4,17 +4,23 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
+	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/base/wire"
 	"keelson/internal/config"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/datadir"
 	"keelson/internal/storage/wal"
 )
 
@@ -216,6 +222,66 @@ func TestPowerCutsWhileFounding(t *testing.T) {
 		stopMember(t, m)
 	}
 	t.Logf("%d power cuts", len(c.found))
+}
+
+// killBeforeFirstEntry returns the disk of a new member that was killed when it had a checkpoint but no raft entry.
+// An encrypted member takes a checkpoint as soon as it starts, in order to store a copy of its keyring.
+func killBeforeFirstEntry(t *testing.T) *memfs.Mem {
+	t.Helper()
+	disk := memfs.NewMem()
+	dirs := datadir.Of(dataDir, "")
+	var image *memfs.Mem
+	killed := make(chan struct{})
+	kill := sync.OnceFunc(func() {
+		image = disk.CrashClone(memfs.CrashKill, 0)
+		close(killed)
+	})
+	disk.OnOp(func(_ int, op memfs.Op, name string) {
+		switch {
+		case op == memfs.OpWrite && strings.HasSuffix(name, ".wal"):
+			<-killed
+		case op == memfs.OpSyncDir && name == dirs.Checkpoints && dirs.HasCheckpoint(disk):
+			kill()
+		}
+	})
+	stopMember(t, startSized(t, disk, smallSizes, withKey("env:A")))
+	indexes, err := checkpoint.List(image, dirs.Checkpoints)
+	must(t, err)
+	if !slices.Equal(indexes, []base.Index{0}) {
+		t.Fatalf("indexes of the checkpoints after the kill = %v, want [0]", indexes)
+	}
+	return image
+}
+
+// TestCheckpointBeforeFirstEntry checks that a checkpoint of the empty state does not keep a member from repeating
+// an interrupted bootstrap or join.
+func TestCheckpointBeforeFirstEntry(t *testing.T) {
+	t.Run("bootstrap", func(t *testing.T) {
+		disk := killBeforeFirstEntry(t)
+		m := startSized(t, disk, smallSizes, withKey("env:A"))
+		rev := put(t, m, "k", "v")
+		cut := disk.CrashClone(memfs.CrashLose, 0)
+		stopMember(t, m)
+		m = startSized(t, cut, smallSizes, withKey("env:A"))
+		defer stopMember(t, m)
+		if res := get(t, m, "k"); len(res.Kvs) != 1 || res.Kvs[0].ModRevision != rev {
+			t.Errorf("key after a power cut = %v, want the write acknowledged at revision %d", res, rev)
+		}
+	})
+	t.Run("join", func(t *testing.T) {
+		core, logs := observer.New(zap.WarnLevel)
+		m, err := openLogged(killBeforeFirstEntry(t), smallSizes, zap.New(core), func(c *config.Config) {
+			withKey("env:A")(c)
+			c.Cluster.State = config.StateExisting
+		})
+		must(t, err)
+		defer stopMember(t, m)
+		// There are no other members, so the attempt to join again ends with a warning.
+		const want = "the member list is unavailable"
+		if logs.FilterMessageSnippet(want).Len() != 1 {
+			t.Errorf("warnings at startup = %v, want one that contains %q", logs.All(), want)
+		}
+	})
 }
 
 // TestKillThenPowerCut kills the member before each directory sync. The next process sees directory entries that

@@ -243,13 +243,15 @@ func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 		zap.Stringer("cluster-id", r.clusterID), zap.Stringer("local-member-id", r.memberID),
 		zap.Uint64("commit-index", r.replay.HardState.GetCommit()),
 		zap.Uint64("applied-index", uint64(r.applied)), zap.Int("entries-to-apply", len(r.replay.Entries)))
+	// A checkpoint does not prove that the first startup got anywhere, because it may be of the empty state. An
+	// encrypted member takes such a checkpoint to store a copy of its keyring.
+	nothingCommitted := r.applied == 0 && r.replay.HardState.GetCommit() == 0
 	switch {
 	case rc.cfg.ForceNewCluster:
 		return rc.forceNewCluster(ctx, r)
-	case ck == nil && rc.cfg.Cluster.State == config.StateNew && r.replay.HardState.GetCommit() == 0:
+	case nothingCommitted && rc.cfg.Cluster.State == config.StateNew:
 		return rc.repeatBootstrap(ctx, r)
-	case ck == nil && rc.cfg.Cluster.State == config.StateExisting && r.replay.HardState.GetCommit() == 0 &&
-		len(r.replay.Entries) == 0:
+	case nothingCommitted && rc.cfg.Cluster.State == config.StateExisting && len(r.replay.Entries) == 0:
 		rc.repeatJoin(ctx, r)
 	}
 	return nil
