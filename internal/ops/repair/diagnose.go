@@ -99,7 +99,7 @@ func (m *Manager) knownPeers() (urls []string) {
 	indexes, _ := checkpoint.List(m.FS, m.Dirs.Checkpoints) // on error, fall back to --initial-cluster
 	for _, index := range indexes {
 		ck, err := checkpoint.Read(m.files(), path.Join(m.Dirs.Checkpoints, checkpoint.FileName(index)))
-		if err != nil {
+		if err != nil || ck.Applied == 0 { // a checkpoint of the empty state lists no members
 			continue
 		}
 		stores := state.NewMachine(1, math.MaxInt)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,7 +17,9 @@ import (
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs"
 	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/state"
 	"keelson/internal/state/transfer"
+	"keelson/internal/storage/checkpoint"
 	"keelson/internal/storage/datadir"
 	"keelson/internal/storage/wal"
 )
@@ -130,5 +133,19 @@ func TestNoSecondTry(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "before the last repair was over") || len(m.Dirs.Replaced(m.FS)) != 1 {
 		t.Errorf("Open() = %v, replaced directories %v; want an unfinished-repair error and one directory",
 			err, m.Dirs.Replaced(m.FS))
+	}
+}
+
+// TestPeersWithEmptyCheckpoint checks that the flags name the peers if the only readable checkpoint was taken before
+// the first entry was applied, and therefore lists no members.
+func TestPeersWithEmptyCheckpoint(t *testing.T) {
+	m := newManager(t, memfs.NewMem())
+	m.Peers = []string{"http://other"}
+	sections, err := state.NewMachine(1, 1).Sections(nil)
+	must(t, err)
+	_, err = checkpoint.Write(m.files(), m.Dirs.Checkpoints, &checkpoint.Checkpoint{Revision: 1, Sections: sections})
+	must(t, err)
+	if got := m.knownPeers(); !slices.Equal(got, m.Peers) {
+		t.Errorf("knownPeers() = %q, want %q", got, m.Peers)
 	}
 }
