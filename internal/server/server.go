@@ -103,8 +103,8 @@ func New(cfg Config) *Server {
 	s.Generation = s.newGeneration()
 	s.Users = authsvc.New(authsvc.Config{
 		Store: cfg.Machine.Auth, Tokens: s.cfg.Tokens, Recovered: cfg.Logged, RecoveredTerm: cfg.LoggedTerm,
-		BcryptCost: cfg.BcryptCost, OpenPeerURLs: cfg.OpenPeerURLs,
-		Member: s, Header: s.pbHeader, Metrics: cfg.Metrics, Logger: s.log,
+		BcryptCost: cfg.BcryptCost, FairQueueing: cfg.Admission.Fair, OpenPeerURLs: cfg.OpenPeerURLs,
+		Callers: s.callers, Member: s, Header: s.pbHeader, Metrics: cfg.Metrics, Logger: s.log,
 	})
 	s.appliedTerm = cfg.AppliedTerm
 	s.fault.report = s.Failed

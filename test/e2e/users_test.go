@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
@@ -285,5 +286,32 @@ func TestUsersByCertificate(t *testing.T) {
 			t.Errorf("HTTP/%d request to the gateway = %d %s, want 400 with the CommonName error",
 				r.ProtoMajor, r.StatusCode, body)
 		}
+	}
+}
+
+// TestLoginPassesWrongPasswords checks that root can log in while another connection from the same address has a
+// backlog of wrong passwords for root.
+func TestLoginPassesWrongPasswords(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	m := startMember(t)
+	enableAuth(t, m.client())
+	const flood = 2000
+	ctx, attacker := testContext(t), pb.NewAuthClient(m.conn())
+	ended := make(chan error, flood)
+	for range flood {
+		go func() {
+			_, err := attacker.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "wrong"})
+			ended <- err
+		}()
+	}
+	for range 5 { // the backlog builds up meanwhile
+		if err := <-ended; !errors.Is(err, rpctypes.ErrGRPCAuthFailed) {
+			t.Fatalf("login with a wrong password: got error %v, want %v", err, rpctypes.ErrGRPCAuthFailed)
+		}
+	}
+	must(pb.NewAuthClient(m.conn()).Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "r"}))(t)
+	if n := len(ended); n > flood/2 {
+		t.Errorf("%d of %d wrong passwords were checked before root's login, want at most half", n, flood)
 	}
 }

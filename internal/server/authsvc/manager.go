@@ -1,6 +1,7 @@
 package authsvc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"runtime"
@@ -12,6 +13,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
 	"keelson/internal/state/auth"
 )
@@ -26,6 +28,9 @@ type Config struct {
 	Recovered     base.Index
 	RecoveredTerm base.Term
 	BcryptCost    int
+	// FairQueueing makes clients take turns at hashing passwords. If it is false, they are served in arrival order.
+	FairQueueing bool
+	Callers      Callers
 	// OpenPeerURLs are this member's peer URLs on which any client can act as a member.
 	OpenPeerURLs []string
 	Member       Member
@@ -43,6 +48,12 @@ type Member interface {
 	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
 }
 
+// Callers identifies the senders of requests.
+type Callers interface {
+	// Now returns the user of a client according to the entries that are applied here, without waiting.
+	Now(caller.Client) (auth.Caller, error)
+}
+
 // Metrics are the metrics that a Manager sets.
 type Metrics interface {
 	// AuthRevision is called with the revision of the store of users and roles.
@@ -53,13 +64,14 @@ type Metrics interface {
 // any goroutine; the other methods belong to the apply goroutine.
 type Manager struct {
 	Config
-	hashing chan struct{} // holds a token for each password being hashed
-	enabled bool          // whether authentication was enabled when its state was last logged
+	hashing *hashQueue
+	enabled bool // whether authentication was enabled when its state was last logged
 }
 
 // New returns a Manager for the recovered auth store.
 func New(cfg Config) *Manager {
-	m := &Manager{Config: cfg, hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
+	slots := max(1, runtime.GOMAXPROCS(0)/2) // the other CPUs are left to raft and to other requests
+	m := &Manager{Config: cfg, hashing: newHashQueue(slots, cfg.FairQueueing)}
 	m.report()
 	return m
 }
@@ -87,35 +99,32 @@ func (m *Manager) hashPassword(ctx context.Context, r proto.Message) (err error)
 	case *pb.AuthUserAddRequest:
 		r.HashedPassword = ""
 		if !r.GetOptions().GetNoPassword() {
-			r.HashedPassword, err = m.hash(ctx, r.Password)
+			r.HashedPassword, err = m.hash(ctx, r.Name, r.Password)
 		}
 		r.Password = ""
 	case *pb.AuthUserChangePasswordRequest:
 		if r.Password != "" {
-			r.HashedPassword, err = m.hash(ctx, r.Password)
+			r.HashedPassword, err = m.hash(ctx, r.Name, r.Password)
 		}
 		r.Password = ""
 	}
 	return err
 }
 
-func (m *Manager) hash(ctx context.Context, password string) (hash string, err error) {
-	err = m.limited(ctx, func() error {
-		hash, err = auth.HashPassword(password, m.BcryptCost)
-		return err
-	})
-	return hash, err
-}
-
-// limited runs f once a hashing slot is free.
-func (m *Manager) limited(ctx context.Context, f func() error) error {
-	select {
-	case m.hashing <- struct{}{}:
-		defer func() { <-m.hashing }()
-		return f()
-	case <-ctx.Done():
-		return ctx.Err()
+// hash returns the hash of a new password for the user with the given name. As in etcd, the sender's permission is
+// checked only afterwards, so anybody can ask for this work. An authenticated sender is therefore queued as a client of
+// its own, and a request from any other sender counts as a failed login.
+func (m *Manager) hash(ctx context.Context, name, password string) (hash string, err error) {
+	var sender string
+	who, unknown := m.Callers.Now(caller.FromContext(ctx))
+	if unknown == nil {
+		sender = who.Name()
 	}
+	ended := m.hashing.do(ctx, pathOf(ctx, sender, name), func() bool {
+		hash, err = auth.HashPassword(password, m.BcryptCost)
+		return sender != ""
+	})
+	return hash, cmp.Or(ended, err)
 }
 
 // Authenticate checks a password and returns a new token. If users or roles change between the check and the login,
@@ -125,8 +134,8 @@ func (m *Manager) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (
 		return nil, err
 	}
 	for {
-		v := m.Store.View()
-		if err := m.checkPassword(ctx, v, r); err != nil {
+		v, err := m.checkPassword(ctx, r)
+		if err != nil {
 			return nil, err
 		}
 		word, err := m.Tokens.Word()
@@ -157,18 +166,26 @@ func (m *Manager) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (
 // the name.
 const loggedName = 256
 
-func (m *Manager) checkPassword(ctx context.Context, v *auth.View, r *pb.AuthenticateRequest) error {
-	return m.limited(ctx, func() error {
-		err := v.CheckPassword(r.Name, r.Password)
-		if err != nil && !errors.Is(err, errs.ErrAuthNotEnabled) {
-			m.Logger.Warn(
-				"invalid authentication was requested",
-				zap.String("user", r.Name[:min(len(r.Name), loggedName)]),
-				zap.Error(err),
-			)
-		}
-		return err
+// checkPassword waits for the request's turn and checks its password. It returns the view that it used.
+func (m *Manager) checkPassword(ctx context.Context, r *pb.AuthenticateRequest) (v *auth.View, err error) {
+	if !m.Store.View().Enabled() {
+		return nil, errs.ErrAuthNotEnabled // there is nothing to hash, and so no reason to wait
+	}
+	ended := m.hashing.do(ctx, pathOf(ctx, "", r.Name), func() bool {
+		// The view is taken after the wait. Otherwise one change to users or roles would make every waiting
+		// login stale, and each would have to wait again.
+		v = m.Store.View()
+		err = v.CheckPassword(r.Name, r.Password)
+		return err == nil
 	})
+	if err != nil && !errors.Is(err, errs.ErrAuthNotEnabled) {
+		m.Logger.Warn(
+			"invalid authentication was requested",
+			zap.String("user", r.Name[:min(len(r.Name), loggedName)]),
+			zap.Error(err),
+		)
+	}
+	return v, cmp.Or(ended, err)
 }
 
 // Applied updates the tokens after a request was applied at an index and term.

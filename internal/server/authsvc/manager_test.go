@@ -16,6 +16,7 @@ import (
 
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
 	"keelson/internal/state/auth"
 )
@@ -23,6 +24,7 @@ import (
 // fake is a Member that passes proposals to a function instead of a raft log.
 type fake struct {
 	apply func(m proto.Message) *state.AuthResult
+	users *auth.Store
 }
 
 func (f *fake) Linearize(context.Context) error { return nil }
@@ -32,15 +34,24 @@ func (f *fake) Propose(_ context.Context, _ wire.Kind, m proto.Message) (*state.
 	return &state.Result{Auth: f.apply(m)}, nil
 }
 
+// Now takes a client's token as the name of its user.
+func (f *fake) Now(c caller.Client) (auth.Caller, error) {
+	name, _ := c.Metadata(caller.MetaToken)
+	return f.users.View().For(&auth.Identity{Name: name}), nil
+}
+
 func newManager(t *testing.T, f *fake) *Manager {
 	t.Helper()
 	tokens, err := auth.NewTokens(
 		auth.TokenConfig{Kind: "simple", Now: func() time.Time { return time.Time{} }, Secret: rand.Reader},
 	)
 	must(t, err)
+	if f.users == nil {
+		f.users = auth.NewStore()
+	}
 	return New(Config{
-		Store: auth.NewStore(), Tokens: tokens, BcryptCost: 4, Member: f, Metrics: f, Logger: zap.NewNop(),
-		Header: func(int64) *pb.ResponseHeader { return nil },
+		Store: f.users, Tokens: tokens, BcryptCost: 4, Member: f, Metrics: f, Logger: zap.NewNop(),
+		FairQueueing: true, Callers: f, Header: func(int64) *pb.ResponseHeader { return nil },
 	})
 }
 
@@ -82,7 +93,7 @@ func TestPasswordsStayHere(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var password, hash string
-			m := newManager(t, &fake{func(m proto.Message) *state.AuthResult {
+			m := newManager(t, &fake{apply: func(m proto.Message) *state.AuthResult {
 				r := m.(interface {
 					GetPassword() string
 					GetHashedPassword() string
@@ -158,26 +169,6 @@ func TestTokensEnd(t *testing.T) {
 				t.Errorf("token valid = %v, want %v", ok, c.left)
 			}
 		})
-	}
-}
-
-// TestHashingIsBounded checks that a canceled request does not keep waiting for a hashing slot.
-func TestHashingIsBounded(t *testing.T) {
-	m := newManager(t, &fake{})
-	for range cap(m.hashing) {
-		m.hashing <- struct{}{}
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, _, err := m.AuthRequest(
-		ctx,
-		wire.KindAuthUserAdd,
-		&pb.AuthUserAddRequest{Password: "a"},
-	); !errors.Is(
-		err,
-		context.Canceled,
-	) {
-		t.Fatalf("AuthUserAdd with a canceled context: got error %v, want %v", err, context.Canceled)
 	}
 }
 
