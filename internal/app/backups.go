@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"path"
 	"slices"
@@ -58,9 +59,15 @@ func backupConfig(b *config.Backup, out Outside) (c scheduler.Config, err error)
 // newBackups creates the backup scheduler without starting it. Nothing may have been replayed or reclaimed yet.
 func (m *Member) newBackups(c scheduler.Config) *scheduler.Manager {
 	c.MemberID, c.ClusterID = m.r.memberID, m.r.clusterID
-	c.OnDuty, c.Server, c.RaftLog = m.makesBackups, m.Server, m.r.wal
+	s := m.Server
+	c.OnDuty, c.Withdrawn, c.CheckRoot = m.MakesBackups, s.Health.Withdrawn, s.Callers().CheckRoot
+	c.Machine, c.Member, c.RaftLog = m.r.machine, s, m.r.wal
+	c.Generation, c.Hashes, c.History = s.Generation, s.HashCheck, s.Space
+	c.WriteDB = func(ctx context.Context, w io.Writer, st *transfer.State) error {
+		return s.CatchUp.WriteDB(ctx, w, transfer.DBOptions{StorageVersion: s.Versions.Storage()}, st)
+	}
 	if c.Store != nil && c.LogInterval > 0 {
-		m.Server.Space.ResumeHistory(m.r.history)
+		s.Space.ResumeHistory(m.r.history)
 	}
 	if c.Store != nil {
 		name := path.Join(datadir.Of(m.cfg.DataDir, m.cfg.WALDir).Member, "backed-up")
@@ -75,14 +82,14 @@ func (m *Member) newBackups(c scheduler.Config) *scheduler.Manager {
 
 // runBackups makes backups until ctx ends.
 func (m *Member) runBackups(ctx context.Context) {
-	if m.Backups.Store != nil {
+	if m.Backups.Enabled() {
 		m.out.Metrics.CollectBackups(m.Backups.Figures)
 		m.background.Go(func() { m.Backups.Run(ctx) })
 	}
 }
 
-// makesBackups reports whether this member makes the backups of the cluster.
-func (m *Member) makesBackups() bool {
+// MakesBackups reports whether this member makes the backups of the cluster.
+func (m *Member) MakesBackups() bool {
 	return isOnDuty(m.r.memberID, m.replica.State().Leader, m.r.machine.Members.Voters(), func(id base.MemberID) bool {
 		return m.peers.connected(id) && m.peers.SnapshotFormat(id) == transfer.FormatRecords
 	})

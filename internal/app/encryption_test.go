@@ -114,7 +114,8 @@ func useEverything(t *testing.T, m *Member, life int) {
 	do(wire.KindCompaction, &pb.CompactionRequest{Revision: m.Server.Header().Revision - 30, Physical: true})
 	_, err := m.Server.Maintenance.Defragment(t.Context(), &pb.DefragmentRequest{})
 	must(t, err)
-	must(t, m.Server.Maintenance.Snapshot(t.Context(), &pb.SnapshotRequest{}, func(*pb.SnapshotResponse) error { return nil }))
+	discard := func(*pb.SnapshotResponse) error { return nil }
+	must(t, m.Server.Maintenance.Snapshot(t.Context(), &pb.SnapshotRequest{}, discard))
 }
 
 // TestNothingIsPlaintext checks that no key, value, user name or role name is ever written to a file in

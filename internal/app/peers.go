@@ -108,10 +108,7 @@ func (m *Member) withExtensions(h http.Handler) http.Handler {
 	}
 	if m.cfg.Scrub.SelfRepair {
 		h = route(peerapi.RecordsPath, v.Guard(peerapi.RecordsHandler(local, m.out.Logger)), h)
-		h = route(repair.Path, v.Hide(&repair.Leader{
-			Server: m.Server, FirstRevision: m.r.firstRevision, MaxLearners: m.cfg.Cluster.MaxLearners,
-			Verify: v.Verify, Logger: m.out.Logger, Guard: m.out.Metrics.Guard,
-		}), h)
+		h = route(repair.Path, v.Hide(m.NewRepairLeader()), h)
 	}
 	return route(peerapi.GenerationPath, peerapi.GenerationHandler(m.Server.Generation.Report), m.peers.Fence(h))
 }

@@ -28,7 +28,7 @@ func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 			urls = append(urls, us.Strings()...)
 		}
 	}
-	return &repair.Manager{Config: repair.Config{
+	return repair.New(repair.Config{
 		Enabled:   rc.cfg.Scrub.SelfRepair && !rc.cfg.ForceNewCluster,
 		Name:      membership.ValidName(rc.cfg.Name),
 		Peers:     urls,
@@ -48,17 +48,36 @@ func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 		Alive:  rc.askForTime,
 		Clock:  rc.clock,
 		Logger: rc.logger,
-	}}
+	})
 }
 
 // runRepair finishes a repair that began at startup, and stops the member if it needs another repair.
 func (m *Member) runRepair(ctx context.Context) {
 	m.r.repair.Report(m.Scrub)
 	m.background.Go(func() {
-		if err := m.r.repair.Run(ctx, m.Server, m.Scrub, m.out.Restarts); err != nil {
+		if err := m.r.repair.Run(ctx, m.repairParts(), m.Scrub, m.out.Restarts); err != nil {
 			m.end(err)
 		}
 	})
+}
+
+// repairParts returns the parts of the running member that repairs use.
+func (m *Member) repairParts() *repair.Running {
+	s := m.Server
+	return &repair.Running{
+		ID: m.r.memberID, ClusterID: m.r.clusterID, Digests: m.cfg.Scrub.Digests > 0,
+		Members: m.r.machine.Members, Alarms: m.r.machine.Alarms,
+		Member: s, Leadership: s.Leader(), Membership: s.Cluster, Hashes: s.HashCheck, Snapshots: s.CatchUp,
+		Generation: s.Generation.Current, Progress: m.replica.Progress, Clock: m.out.Clock, Life: s.Life(),
+	}
+}
+
+// NewRepairLeader returns the handler through which other members ask this member to repair them.
+func (m *Member) NewRepairLeader() *repair.Leader {
+	return &repair.Leader{
+		Running: m.repairParts(), FirstRevision: m.r.firstRevision, MaxLearners: m.cfg.Cluster.MaxLearners,
+		Verify: m.verifier.Verify, Logger: m.out.Logger, Guard: m.out.Metrics.Guard,
+	}
 }
 
 // peerHandlerDuringRepair confirms this member's requests. It closes the connection of any other

@@ -185,7 +185,12 @@ func TestWhoMayWhat(t *testing.T) {
 			errs.ErrUserEmpty,
 			nil,
 		},
-		{"alarms", func(ctx context.Context) error { return one(f.Maintenance.Alarm(ctx, &pb.AlarmRequest{})) }, errs.ErrUserEmpty, nil},
+		{
+			"alarms",
+			func(ctx context.Context) error { return one(f.Maintenance.Alarm(ctx, &pb.AlarmRequest{})) },
+			errs.ErrUserEmpty,
+			nil,
+		},
 		{"disarm", func(ctx context.Context) error {
 			return one(f.Maintenance.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE}))
 		}, errs.ErrUserEmpty, errs.ErrPermissionDenied},

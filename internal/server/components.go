@@ -121,7 +121,7 @@ func (s *Server) Bind(r *replica.Replica) {
 		CatchUpEntries: c.CatchUpEntries, IndexRecords: c.IndexRecords, IndexBytes: c.IndexBytes,
 		Clock: c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
 	})
-	s.Space.Checkpoints = s.checkpoints
+	s.Space.SetCheckpoints(s.checkpoints)
 	s.Health = health.New(health.Config{
 		ElectionTimeout: c.ElectionTimeout, Members: c.Machine.Members, Leader: s.leader, SpaceOK: s.Space.OK,
 		CheckDisk: s.Space.CheckDisk, Replica: r, Generations: s.peers,
@@ -159,15 +159,7 @@ func (s *Server) Bind(r *replica.Replica) {
 		ProposeAttributes: s.Generation.ProposeAttributes,
 		Progress:          r.Progress, Metrics: s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
-	s.Versions = versionsvc.New(versionsvc.Config{
-		ID: c.MemberID, ClusterID: c.ClusterID, Server: c.Version, Storage: c.StorageVersion,
-		DowngradeCheck: c.DowngradeCheck, RequestTimeout: c.requestTimeout(),
-		Members: c.Machine.Members, Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
-		Checkpoint:        func(ctx context.Context) error { return s.checkpoints.Take(ctx, checkpointer.Keep) },
-		RequestCheckpoint: s.checkpoints.Request,
-		CompactLog:        r.Compact,
-		Metrics:           s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
-	})
+	s.Versions = versionsvc.New(s.versionsConfig())
 	s.Cluster.ConnectPeers()
 	s.CatchUp = catchup.New(catchup.Config{
 		Member: catchupMember{s}, Machine: c.Machine, Replica: r, Peers: s.peers, Metrics: c.Metrics,
@@ -199,6 +191,19 @@ func (s *Server) Bind(r *replica.Replica) {
 		Clock: c.Clock, Life: s.life, Guard: c.Guard,
 	})
 	s.Operations.RestoreTimes(c.Sections)
+}
+
+func (s *Server) versionsConfig() versionsvc.Config {
+	c := &s.cfg
+	return versionsvc.Config{
+		ID: c.MemberID, ClusterID: c.ClusterID, Server: c.Version, Storage: c.StorageVersion,
+		DowngradeCheck: c.DowngradeCheck, RequestTimeout: c.requestTimeout(),
+		Members: c.Machine.Members, Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
+		Checkpoint:        func(ctx context.Context) error { return s.checkpoints.Take(ctx, checkpointer.Keep) },
+		RequestCheckpoint: s.checkpoints.Request,
+		CompactLog:        s.rep.Compact,
+		Metrics:           s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
+	}
 }
 
 // catchesUp waits until the member has applied everything that is committed, and reports whether it has. Unlike

@@ -401,7 +401,12 @@ func TestForwardToNewMember(t *testing.T) {
 // TestStopBetweenQuestions checks that a request that waits to ask the leader again ends with ErrStopped.
 // Clients try another member after that error, but not after ErrCanceled.
 func TestStopBetweenQuestions(t *testing.T) {
-	cfg := newFixture(t, true, nil).leader.Config
+	f := newFixture(t, true, nil)
+	cfg := leader.Config{
+		ID: ownID, ElectionTimeout: time.Second, RequestTimeout: f.cfg.requestTimeout(),
+		Members: f.cfg.Machine.Members, Replica: f.rep, Reads: f.reads, Peers: f.peers, Applied: f.Applied,
+		Clock: f.clock, Logger: f.log,
+	}
 	for range 100 {
 		cfg.Life = lifecycle.New(cfg.Clock)
 		err := leader.New(cfg).Ask(t.Context(), time.Second, func(context.Context, string) (bool, error) {

@@ -355,7 +355,7 @@ func TestStatus(t *testing.T) {
 	) {
 		t.Fatalf("MoveLeader to an unknown member: got error %v, want %v", err, errs.ErrBadLeaderTransferee)
 	}
-	if _, err := f.Server.Maintenance.Alarm(t.Context(), &pb.AlarmRequest{Action: 9}); !errors.Is(err, errs.ErrUnknownMethod) {
+	if _, err := f.Maintenance.Alarm(t.Context(), &pb.AlarmRequest{Action: 9}); !errors.Is(err, errs.ErrUnknownMethod) {
 		t.Fatalf("Alarm with an unknown action: got error %v, want %v", err, errs.ErrUnknownMethod)
 	}
 	for _, id := range []uint64{1, ownID} {

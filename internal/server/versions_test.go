@@ -11,6 +11,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
+	"keelson/internal/server/versionsvc"
 	"keelson/internal/state/membership"
 )
 
@@ -199,7 +200,9 @@ func TestDowngrade(t *testing.T) {
 	if !l.cfg.Machine.Members.DowngradeJob().Enabled {
 		t.Fatal("the downgrade ended although one member has not been downgraded")
 	}
-	must(t, l.OnApply(t.Context(), func() { l.Versions.Server = "3.6.5" }))
+	older := l.versionsConfig()
+	older.Server = "3.6.5"
+	l.life.Go("downgrade", versionsvc.New(older).RunDowngrade)
 	c.until("the end", func() bool { return f.cfg.Machine.Members.DowngradeJob() == (membership.Downgrade{}) })
 }
 

@@ -155,7 +155,7 @@ func TestWrongDataIsNotBackedUp(t *testing.T) {
 		s.diverge(victim.ID())
 		s.saved(b, s.put("k"))
 		must(t, s.c.leader().Server.Leader().TransferTo(t.Context(), victim.ID()))
-		s.c.must("the new leader", func() bool { return victim.Backups.OnDuty() })
+		s.c.must("the new leader", func() bool { return victim.MakesBackups() })
 		_, err := victim.Backups.BackupNow(operator.context(t.Context()), &keelsonv1.BackupNowRequest{Wait: true})
 		if err == nil {
 			t.Error("the diverged member took a base")
@@ -180,7 +180,7 @@ func TestWrongDataStartsNoChain(t *testing.T) {
 		b.set(true)
 		s.diverge(victim.ID())
 		must(t, s.c.leader().Server.Leader().TransferTo(t.Context(), victim.ID()))
-		s.c.must("the new leader", func() bool { return victim.Backups.OnDuty() })
+		s.c.must("the new leader", func() bool { return victim.MakesBackups() })
 		must(t, b.disk.RemoveAll("/backups/"+victim.Server.Generation.Current().ID.String()))
 		b.set(false)
 		_, err := victim.Backups.BackupNow(operator.context(t.Context()), &keelsonv1.BackupNowRequest{AcceptLoss: true})

@@ -59,7 +59,7 @@ func TestVanishedBackups(t *testing.T) {
 				if l := s.c.leader(); l != nil && l != p {
 					_ = l.Server.Leader().TransferTo(t.Context(), p.ID())
 				}
-				return p.Backups.OnDuty()
+				return p.MakesBackups()
 			})
 			check("after a restart")
 		}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.uber.org/zap"
 
 	"keelson/internal/base"
 	"keelson/internal/ops/repair"
@@ -31,8 +30,9 @@ func TestRepairStepsRejected(t *testing.T) {
 			id := s.down()
 			passTime(t.Context(), 10*time.Second)
 			s.c.must("a leader", func() bool { return s.c.leader() != nil })
-			l := &repair.Leader{Server: s.c.leader().Server, MaxLearners: 1, Logger: zap.NewNop()}
-			c := l.Server.Cluster
+			leader := s.c.leader()
+			l := leader.NewRepairLeader()
+			c := l.Running
 			l.Verify = func(_ *http.Request, id base.MemberID) (membership.Member, error) {
 				// Let verification succeed even for a removed member, as if an operator had removed it just after
 				// it confirmed the request.
@@ -42,7 +42,7 @@ func TestRepairStepsRejected(t *testing.T) {
 			}
 			ask := func(step, kind string, m membership.Member, want string) {
 				t.Helper()
-				b, err := json.Marshal(map[string]any{"kind": kind, "member": m, "generation": l.Server.Generation.Current().ID})
+				b, err := json.Marshal(map[string]any{"kind": kind, "member": m, "generation": c.Generation().ID})
 				must(t, err)
 				s.c.must(step+" to answer "+want, func() bool {
 					w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, repair.Path+step, bytes.NewReader(b))
@@ -63,7 +63,7 @@ func TestRepairStepsRejected(t *testing.T) {
 				}
 				ask("promote", scrub.State, membership.Member{ID: id}, "does not replace a member")
 			}
-			_, err := c.MemberRemove(t.Context(), &pb.MemberRemoveRequest{ID: uint64(id)})
+			_, err := leader.Server.Cluster.MemberRemove(t.Context(), &pb.MemberRemoveRequest{ID: uint64(id)})
 			must(t, err)
 			ask("replace", scrub.Identity, old, "does not add itself again")
 			if all := c.Members.All(); len(all) != 2 {

@@ -23,7 +23,7 @@ func (t *Tracker) Ask(
 	pause time.Duration,
 	ask func(ctx context.Context, url string) (final bool, err error),
 ) error {
-	ctx, cancel := t.Life.WithTimeout(ctx, t.RequestTimeout)
+	ctx, cancel := t.cfg.Life.WithTimeout(ctx, t.cfg.RequestTimeout)
 	defer cancel()
 	for {
 		leader, epoch, err := t.await(ctx)
@@ -31,7 +31,7 @@ func (t *Tracker) Ask(
 			return err
 		}
 		urls := leader.PeerURLs
-		if leader.ID == t.ID {
+		if leader.ID == t.cfg.ID {
 			urls = []string{""}
 		}
 		round, endRound := context.WithCancel(ctx)
@@ -44,14 +44,14 @@ func (t *Tracker) Ask(
 			final = false
 		}
 		if !final {
-			t.Life.Sleep(round, max(pause, time.Millisecond))
+			t.cfg.Life.Sleep(round, max(pause, time.Millisecond))
 		}
 		stop()
 		endRound()
 		switch {
 		case final:
 			return err
-		case t.Life.Stopping():
+		case t.cfg.Life.Stopping():
 			return errs.ErrStopped
 		case ctx.Err() != nil:
 			return lifecycle.WaitError(ctx)
@@ -66,11 +66,11 @@ const unknownPause = 100 * time.Millisecond
 // await waits until there is a leader that appears in the local member list. The returned
 // context ends when the leader changes.
 func (t *Tracker) await(ctx context.Context) (membership.Member, context.Context, error) {
-	again := t.Life.Timer(unknownPause)
-	defer t.Life.Release(again)
+	again := t.cfg.Life.Timer(unknownPause)
+	defer t.cfg.Life.Release(again)
 	for {
 		epoch := t.currentEpoch()
-		if m, ok := t.Members.Get(t.Replica.State().Leader); ok {
+		if m, ok := t.cfg.Members.Get(t.cfg.Replica.State().Leader); ok {
 			if ctx.Err() != nil {
 				return m, nil, lifecycle.WaitError(ctx)
 			}

@@ -40,7 +40,7 @@ type Peers interface {
 
 // Tracker holds a member's view of the leadership. It is safe for concurrent use.
 type Tracker struct {
-	Config
+	cfg Config
 
 	mu    sync.Mutex
 	epoch context.Context // ends when the leader changes
@@ -52,18 +52,21 @@ type Tracker struct {
 
 // New returns a Tracker that knows of no leader yet.
 func New(cfg Config) *Tracker {
-	t := &Tracker{Config: cfg}
+	t := &Tracker{cfg: cfg}
 	t.epoch, t.end = context.WithCancel(context.Background())
 	return t
 }
 
 // Known reports whether a leader is known.
-func (t *Tracker) Known() bool { return t.Replica.State().Leader != 0 }
+func (t *Tracker) Known() bool { return t.cfg.Replica.State().Leader != 0 }
+
+// RaftTerm returns the current raft term, whichever member leads in it.
+func (t *Tracker) RaftTerm() base.Term { return t.cfg.Replica.State().Term }
 
 // Term returns the term in which this member is the leader, or 0 if it is not the leader. The member
 // may have been deposed without knowing it; see Confirm.
 func (t *Tracker) Term() base.Term {
-	if st := t.Replica.State(); st.IsLeader {
+	if st := t.cfg.Replica.State(); st.IsLeader {
 		return st.Term
 	}
 	return 0
@@ -91,12 +94,12 @@ func (t *Tracker) currentEpoch() context.Context {
 func (t *Tracker) StateChanged(st replica.State) (appeared bool) {
 	appeared, before := t.note(st)
 	if before != 0 {
-		t.Logger.Warn("another member leads now", zap.String("leader", t.Members.Describe(st.Leader)),
-			zap.String("before", t.Members.Describe(before)), zap.Uint64("term", uint64(st.Term)))
-		t.Reads.Fail(errs.ErrLeaderChanged)
+		t.cfg.Logger.Warn("another member leads now", zap.String("leader", t.cfg.Members.Describe(st.Leader)),
+			zap.String("before", t.cfg.Members.Describe(before)), zap.Uint64("term", uint64(st.Term)))
+		t.cfg.Reads.Fail(errs.ErrLeaderChanged)
 	}
 	if st.Leader != 0 {
-		t.Reads.AskAgain() // the earlier request may have gone to a leader that was unreachable
+		t.cfg.Reads.AskAgain() // the earlier request may have gone to a leader that was unreachable
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -114,7 +117,7 @@ func (t *Tracker) note(st replica.State) (appeared bool, before base.MemberID) {
 	case !st.IsLeader:
 		t.since = time.Time{}
 	case t.since.IsZero():
-		t.since = t.Clock.Now()
+		t.since = t.cfg.Clock.Now()
 	}
 	appeared = st.Leader != 0 && st.Leader != t.now
 	t.now = st.Leader
@@ -157,14 +160,14 @@ func (t *Tracker) Confirm(ctx context.Context) error {
 		if t.confirmedSince(term, oldest) {
 			return nil
 		}
-		proved := t.Reads.Proved()
+		proved := t.cfg.Reads.Proved()
 		select {
-		case <-t.Reads.Join().Done():
+		case <-t.cfg.Reads.Join().Done():
 		case <-proved:
 		case <-changed:
 		case <-ctx.Done():
 			return lifecycle.WaitError(ctx)
-		case <-t.Life.Done():
+		case <-t.cfg.Life.Done():
 			return errs.ErrStopped
 		}
 	}
@@ -175,15 +178,15 @@ func (t *Tracker) Confirm(ctx context.Context) error {
 func (t *Tracker) Confirmed(term base.Term) bool { return t.confirmedSince(term, t.oldestProof()) }
 
 func (t *Tracker) oldestProof() time.Time {
-	return t.Clock.Now().Add(-min(t.ElectionTimeout, maxProofAge))
+	return t.cfg.Clock.Now().Add(-min(t.cfg.ElectionTimeout, maxProofAge))
 }
 
 func (t *Tracker) confirmedSince(term base.Term, oldest time.Time) bool {
-	return t.onlyVoter() || t.Reads.Confirmed(term, oldest)
+	return t.onlyVoter() || t.cfg.Reads.Confirmed(term, oldest)
 }
 
 // onlyVoter reports whether this member is the leader and no other member can become the leader.
-func (t *Tracker) onlyVoter() bool { return t.Replica.Alone() != replica.NotAlone }
+func (t *Tracker) onlyVoter() bool { return t.cfg.Replica.Alone() != replica.NotAlone }
 
 // Verify returns once this member has applied everything that the cluster had committed at the time
 // of the call, and still leads. Confirm is not enough to report that something does not exist,
@@ -199,7 +202,7 @@ func (t *Tracker) Verify(ctx context.Context) error {
 	if err := t.CatchUp(ctx); err != nil || onlyVoter {
 		return err
 	}
-	r := t.Reads.Join()
+	r := t.cfg.Reads.Join()
 	select {
 	case <-r.Done():
 		if r.Err() == nil && r.Term() == term {
@@ -208,14 +211,16 @@ func (t *Tracker) Verify(ctx context.Context) error {
 	case <-changed:
 	case <-ctx.Done():
 		return lifecycle.WaitError(ctx)
-	case <-t.Life.Done():
+	case <-t.cfg.Life.Done():
 		return errs.ErrStopped
 	}
 	return errs.ErrNotPrimaryLessor
 }
 
 // Verified reports whether Verify would succeed without waiting.
-func (t *Tracker) Verified() bool { return t.onlyVoter() && t.Applied() >= t.Replica.Committed() }
+func (t *Tracker) Verified() bool {
+	return t.onlyVoter() && t.cfg.Applied() >= t.cfg.Replica.Committed()
+}
 
 // applyWait is how long CatchUp waits.
 const applyWait = time.Second
@@ -223,13 +228,13 @@ const applyWait = time.Second
 // CatchUp waits until this member has applied everything that it currently knows to be committed. It
 // returns ErrTimeoutWaitAppliedIndex if that takes longer than a second.
 func (t *Tracker) CatchUp(ctx context.Context) error {
-	committed := t.Replica.Committed()
-	if t.Applied() >= committed {
+	committed := t.cfg.Replica.Committed()
+	if t.cfg.Applied() >= committed {
 		return nil
 	}
-	r := t.Reads.Until(committed)
-	timeout := t.Life.Timer(applyWait)
-	defer t.Life.Release(timeout)
+	r := t.cfg.Reads.Until(committed)
+	timeout := t.cfg.Life.Timer(applyWait)
+	defer t.cfg.Life.Release(timeout)
 	select {
 	case <-r.Done():
 		return r.Err()
@@ -237,7 +242,7 @@ func (t *Tracker) CatchUp(ctx context.Context) error {
 		return errs.ErrTimeoutWaitAppliedIndex
 	case <-ctx.Done():
 		return lifecycle.WaitError(ctx)
-	case <-t.Life.Done():
+	case <-t.cfg.Life.Done():
 		return errs.ErrStopped
 	}
 }
@@ -247,13 +252,13 @@ func (t *Tracker) CatchUp(ctx context.Context) error {
 // dropped it, or the other members were not connected.
 func (t *Tracker) TimeoutError(start time.Time) error {
 	since := t.Since()
-	if !since.IsZero() && start.After(since.Add(-2*t.ElectionTimeout)) && start.Before(since) {
+	if !since.IsZero() && start.After(since.Add(-2*t.cfg.ElectionTimeout)) && start.Before(since) {
 		return errs.ErrTimeoutDueToLeaderFail
 	}
-	switch st := t.Replica.State(); {
+	switch st := t.cfg.Replica.State(); {
 	case st.Leader == 0:
 	case st.IsLeader:
-		if vs := t.Members.Voters(); t.Connected(vs, start) < membership.Quorum(len(vs)) {
+		if vs := t.cfg.Members.Voters(); t.Connected(vs, start) < membership.Quorum(len(vs)) {
 			return errs.ErrTimeoutDueToConnectionLost
 		}
 	case !t.ConnectedSince(st.Leader, start):
@@ -265,10 +270,10 @@ func (t *Tracker) TimeoutError(start time.Time) error {
 // ConnectedSince reports whether a member has been connected without interruption since the given time.
 // The local member always counts as connected.
 func (t *Tracker) ConnectedSince(id base.MemberID, then time.Time) bool {
-	if id == t.ID {
+	if id == t.cfg.ID {
 		return true
 	}
-	since, ok := t.Peers.ActiveSince(id)
+	since, ok := t.cfg.Peers.ActiveSince(id)
 	return ok && !since.After(then)
 }
 

@@ -15,44 +15,44 @@ import (
 // TransferTo transfers the leadership to another voter and waits until that voter leads. It has no
 // timeout of its own, and returns ErrTransferTooLong when ctx ends.
 func (t *Tracker) TransferTo(ctx context.Context, to base.MemberID) error {
-	m, ok := t.Members.Get(to)
+	m, ok := t.cfg.Members.Get(to)
 	if !ok || m.IsLearner {
 		return errs.ErrBadLeaderTransferee
 	}
-	start := t.Clock.Now()
-	who := []zap.Field{zap.Stringer("local-member-id", t.ID),
-		zap.Stringer("current-leader-member-id", t.Replica.State().Leader), zap.Stringer("transferee-member-id", to)}
-	t.Logger.Info("leadership transfer starting", who...)
-	t.Replica.TransferLeader(to)
+	start := t.cfg.Clock.Now()
+	who := []zap.Field{zap.Stringer("local-member-id", t.cfg.ID),
+		zap.Stringer("current-leader-member-id", t.cfg.Replica.State().Leader), zap.Stringer("transferee-member-id", to)}
+	t.cfg.Logger.Info("leadership transfer starting", who...)
+	t.cfg.Replica.TransferLeader(to)
 	for {
 		changed := t.Changed()
-		if t.Replica.State().Leader == to {
+		if t.cfg.Replica.State().Leader == to {
 			break
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return errs.ErrTransferTooLong
-		case <-t.Life.Done():
+		case <-t.cfg.Life.Done():
 			return errs.ErrStopped
 		}
 	}
-	t.Logger.Info("leadership transfer finished", append(who, zap.Duration("took", t.Clock.Now().Sub(start)))...)
+	t.cfg.Logger.Info("leadership transfer finished", append(who, zap.Duration("took", t.cfg.Clock.Now().Sub(start)))...)
 	return nil
 }
 
 // Resign transfers the leadership, if this member has it, to the longest-connected voter. Calling it
 // before shutdown saves clients from waiting for an election.
 func (t *Tracker) Resign() {
-	st := t.Replica.State()
-	local := []zap.Field{zap.Stringer("local-member-id", t.ID), zap.Stringer("current-leader-member-id", st.Leader)}
+	st := t.cfg.Replica.State()
+	local := []zap.Field{zap.Stringer("local-member-id", t.cfg.ID), zap.Stringer("current-leader-member-id", st.Leader)}
 	if !st.IsLeader {
-		t.Logger.Info("skipped leadership transfer; local server is not leader", local...)
+		t.cfg.Logger.Info("skipped leadership transfer; local server is not leader", local...)
 		return
 	}
-	vs := t.Members.Voters()
+	vs := t.cfg.Members.Voters()
 	if len(vs) < 2 {
-		t.Logger.Info("skipped leadership transfer for single voting member cluster", local...)
+		t.cfg.Logger.Info("skipped leadership transfer for single voting member cluster", local...)
 		return
 	}
 	to := t.longestConnected(t.withoutImpaired(vs))
@@ -60,24 +60,24 @@ func (t *Tracker) Resign() {
 		to = t.longestConnected(vs)
 	}
 	if to == 0 {
-		t.Logger.Warn("leadership transfer failed", append(local, zap.Error(errs.ErrUnhealthy))...)
+		t.cfg.Logger.Warn("leadership transfer failed", append(local, zap.Error(errs.ErrUnhealthy))...)
 		return
 	}
 	// Raft abandons a transfer after an election timeout. The wait needs a limit because no member
 	// takes over when all of them are stopped at once.
-	ctx, cancel := t.Life.WithTimeout(t.Life.Context(), 2*t.ElectionTimeout)
+	ctx, cancel := t.cfg.Life.WithTimeout(t.cfg.Life.Context(), 2*t.cfg.ElectionTimeout)
 	defer cancel()
 	if err := t.TransferTo(ctx, to); err != nil {
-		t.Logger.Warn("leadership transfer failed", append(local, zap.Error(err))...)
+		t.cfg.Logger.Warn("leadership transfer failed", append(local, zap.Error(err))...)
 	}
 }
 
 // withoutImpaired returns the voters that have not reported a full or stalled disk. Impaired voters may
 // decline the leadership.
 func (t *Tracker) withoutImpaired(vs []membership.Member) []membership.Member {
-	ctx, cancel := t.Life.WithTimeout(t.Life.Context(), t.ElectionTimeout)
+	ctx, cancel := t.cfg.Life.WithTimeout(t.cfg.Life.Context(), t.cfg.ElectionTimeout)
 	defer cancel()
-	progress, _ := t.Replica.Progress(ctx)
+	progress, _ := t.cfg.Replica.Progress(ctx)
 	return slices.DeleteFunc(slices.Clone(vs), func(v membership.Member) bool { return progress.Members[v.ID].Impaired })
 }
 
@@ -86,7 +86,7 @@ func (t *Tracker) withoutImpaired(vs []membership.Member) []membership.Member {
 func (t *Tracker) longestConnected(vs []membership.Member) (id base.MemberID) {
 	var oldest time.Time
 	for _, v := range vs {
-		if since, ok := t.Peers.ActiveSince(v.ID); ok && v.ID != t.ID && (id == 0 || since.Before(oldest)) {
+		if since, ok := t.cfg.Peers.ActiveSince(v.ID); ok && v.ID != t.cfg.ID && (id == 0 || since.Before(oldest)) {
 			id, oldest = v.ID, since
 		}
 	}

@@ -52,7 +52,7 @@ type Config struct {
 
 // Manager converts the files of a member. All methods may be called from any goroutine.
 type Manager struct {
-	Config
+	cfg       Config
 	changed   chan struct{}
 	plaintext atomic.Int64 // bytes at the last check
 
@@ -60,27 +60,27 @@ type Manager struct {
 }
 
 // New returns a Manager.
-func New(cfg Config) *Manager { return &Manager{Config: cfg, changed: make(chan struct{}, 1)} }
+func New(cfg Config) *Manager { return &Manager{cfg: cfg, changed: make(chan struct{}, 1)} }
 
 // PlaintextBytes returns how many bytes of files with keys and values were plaintext at the last check.
 func (m *Manager) PlaintextBytes() int64 { return m.plaintext.Load() }
 
 // Run converts files until ctx ends.
 func (m *Manager) Run(ctx context.Context) {
-	if m.Ring == nil {
+	if m.cfg.Ring == nil {
 		return
 	}
-	if u := Originals(m.FS, m.Dirs); u.Files > 0 && m.Ring.Keys().Enabled() {
-		m.Logger.Warn("files that an adoption, a repair or a recovery has kept are plaintext: "+
+	if u := Originals(m.cfg.FS, m.cfg.Dirs); u.Files > 0 && m.cfg.Ring.Keys().Enabled() {
+		m.cfg.Logger.Warn("files that an adoption, a repair or a recovery has kept are plaintext: "+
 			"delete them when you do not need them",
 			zap.Int64("files", u.Files), zap.String("size", humanize.Bytes(uint64(u.Bytes))),
 			zap.Strings("directories", u.Dirs))
 	}
 	for ctx.Err() == nil {
-		keyring := m.Ring.Keys().Keyring()
+		keyring := m.cfg.Ring.Keys().Keyring()
 		left, err := m.convert(ctx)
 		if err != nil && ctx.Err() == nil {
-			m.Logger.Warn(
+			m.cfg.Logger.Warn(
 				"failed to rewrite files with outdated encryption; will retry",
 				zap.Error(err),
 				zap.Duration("after", busyPause),
@@ -92,11 +92,11 @@ func (m *Manager) Run(ctx context.Context) {
 			pause = busyPause
 		case m.converting:
 			m.converting = false
-			m.Logger.Info(
+			m.cfg.Logger.Info(
 				fmt.Sprintf(
 					"everything in %s is %s now",
-					m.Dirs.Data,
-					map[bool]string{true: "encrypted", false: "plaintext"}[m.Ring.Keys().Enabled()],
+					m.cfg.Dirs.Data,
+					map[bool]string{true: "encrypted", false: "plaintext"}[m.cfg.Ring.Keys().Enabled()],
 				),
 			)
 		}
@@ -106,9 +106,9 @@ func (m *Manager) Run(ctx context.Context) {
 
 // wait returns after d, or as soon as the member's keyring differs from the given one.
 func (m *Manager) wait(ctx context.Context, d time.Duration, keyring []byte) {
-	group := lifecycle.New(m.Clock)
-	end := m.Clock.Now().Add(d)
-	for ctx.Err() == nil && m.Clock.Now().Before(end) && bytes.Equal(m.Ring.Keys().Keyring(), keyring) {
+	group := lifecycle.New(m.cfg.Clock)
+	end := m.cfg.Clock.Now().Add(d)
+	for ctx.Err() == nil && m.cfg.Clock.Now().Before(end) && bytes.Equal(m.cfg.Ring.Keys().Keyring(), keyring) {
 		part, cancel := group.WithTimeout(ctx, min(d, keyPause))
 		select {
 		case <-m.changed:
@@ -122,7 +122,7 @@ func (m *Manager) wait(ctx context.Context, d time.Duration, keyring []byte) {
 // that the newest checkpoint has a copy of the current keyring: an older copy may need an outer key
 // that is gone.
 func (m *Manager) convert(ctx context.Context) (left int64, err error) {
-	keys := m.Ring.Keys()
+	keys := m.cfg.Ring.Keys()
 	s, err := m.look()
 	if err != nil {
 		return 0, err
@@ -131,19 +131,19 @@ func (m *Manager) convert(ctx context.Context) (left int64, err error) {
 	if outdated.Files > 0 {
 		if !m.converting {
 			m.converting = true
-			m.Logger.Info(
+			m.cfg.Logger.Info(
 				"rewriting files with outdated encryption",
 				zap.Int64("files", outdated.Files),
 				zap.String("size", humanize.Bytes(uint64(outdated.Bytes))),
 			)
 		}
-		if err := m.Reclaim(ctx); err != nil {
+		if err := m.cfg.Reclaim(ctx); err != nil {
 			return outdated.Files, err
 		}
 		keep = 1
 	}
 	if outdated.Files > 0 || !m.isCopied(keys.Keyring()) {
-		if err := m.Checkpoint(ctx, keep); err != nil {
+		if err := m.cfg.Checkpoint(ctx, keep); err != nil {
 			return outdated.Files, err
 		}
 		if s, err = m.look(); err != nil {
@@ -157,42 +157,42 @@ func (m *Manager) convert(ctx context.Context) (left int64, err error) {
 	if keys.Enabled() && !keys.Strict() {
 		return s.Sum(isEncrypted).Files, m.makeStrict(ctx) // the new data key makes all files outdated
 	}
-	return 0, m.Ring.Forget(func(number uint32) bool { return s[number].Files > 0 })
+	return 0, m.cfg.Ring.Forget(func(number uint32) bool { return s[number].Files > 0 })
 }
 
 // makeStrict makes the member reject plaintext files from now on. The caller has found none.
 func (m *Manager) makeStrict(ctx context.Context) error {
 	// A deleted plaintext file must not come back after a power failure.
-	dirs, err := revisionLogs(m.FS, m.Dirs)
+	dirs, err := revisionLogs(m.cfg.FS, m.cfg.Dirs)
 	if err != nil {
 		return err
 	}
-	for _, dir := range append(dirs, m.Dirs.Member, m.Dirs.Checkpoints, m.Dirs.WAL) {
-		if err := m.FS.SyncDir(dir); err != nil {
+	for _, dir := range append(dirs, m.cfg.Dirs.Member, m.cfg.Dirs.Checkpoints, m.cfg.Dirs.WAL) {
+		if err := m.cfg.FS.SyncDir(dir); err != nil {
 			return err
 		}
 	}
-	if err := m.Ring.MakeStrict(ctx); err != nil {
+	if err := m.cfg.Ring.MakeStrict(ctx); err != nil {
 		return err
 	}
-	m.Logger.Info("the data directory is fully encrypted; plaintext files are rejected from now on")
+	m.cfg.Logger.Info("the data directory is fully encrypted; plaintext files are rejected from now on")
 	return nil
 }
 
 // isCopied reports whether the newest checkpoint has a copy of this keyring.
 func (m *Manager) isCopied(keyring []byte) bool {
-	all, err := checkpoint.List(m.FS, m.Dirs.Checkpoints)
+	all, err := checkpoint.List(m.cfg.FS, m.cfg.Dirs.Checkpoints)
 	if err != nil || len(all) == 0 {
 		return false
 	}
-	_, text, err := encryption.ReadKeyring(m.FS, path.Join(m.Dirs.Checkpoints, checkpoint.FileName(all[0])))
+	_, text, err := encryption.ReadKeyring(m.cfg.FS, path.Join(m.cfg.Dirs.Checkpoints, checkpoint.FileName(all[0])))
 	return err == nil && bytes.Equal(text, keyring)
 }
 
 func (m *Manager) look() (Survey, error) {
-	s, err := Look(m.FS, m.Dirs)
+	s, err := Look(m.cfg.FS, m.cfg.Dirs)
 	if err == nil {
-		m.plaintext.Store(s[0].Bytes + Originals(m.FS, m.Dirs).Bytes)
+		m.plaintext.Store(s[0].Bytes + Originals(m.cfg.FS, m.cfg.Dirs).Bytes)
 	}
 	return s, err
 }
@@ -202,18 +202,18 @@ func (m *Manager) EncryptionStatus(
 	ctx context.Context,
 	_ *keelsonv1.EncryptionStatusRequest,
 ) (*keelsonv1.EncryptionStatusResponse, error) {
-	if err := m.CheckRoot(ctx); err != nil {
+	if err := m.cfg.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
-	strict := m.Ring.Keys().Strict() // read first, because becoming strict makes files outdated
+	strict := m.cfg.Ring.Keys().Strict() // read first, because becoming strict makes files outdated
 	s, err := m.look()
 	if err != nil {
 		return nil, err
 	}
-	keys, status := m.Ring.Keys(), m.Ring.Status()
-	encrypted, outdated, originals := s.Sum(isEncrypted), s.Sum(keys.Outdated), Originals(m.FS, m.Dirs)
+	keys, status := m.cfg.Ring.Keys(), m.cfg.Ring.Status()
+	encrypted, outdated, originals := s.Sum(isEncrypted), s.Sum(keys.Outdated), Originals(m.cfg.FS, m.cfg.Dirs)
 	out := &keelsonv1.EncryptionStatusResponse{
-		MemberId:             uint64(m.MemberID),
+		MemberId:             uint64(m.cfg.MemberID),
 		Source:               status.Source,
 		KeyId:                status.Key,
 		DataKeys:             int32(status.DataKeys),
@@ -246,12 +246,12 @@ func (m *Manager) RotateKeys(
 	ctx context.Context,
 	_ *keelsonv1.RotateKeysRequest,
 ) (*keelsonv1.RotateKeysResponse, error) {
-	if err := m.CheckRoot(ctx); err != nil {
+	if err := m.cfg.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
-	if err := m.Ring.Rotate(ctx); err != nil {
+	if err := m.cfg.Ring.Rotate(ctx); err != nil {
 		return nil, errs.New(errs.FailedPrecondition, err.Error())
 	}
 	lifecycle.Signal(m.changed)
-	return &keelsonv1.RotateKeysResponse{MemberId: uint64(m.MemberID), DataKey: m.Ring.Keys().Current()}, nil
+	return &keelsonv1.RotateKeysResponse{MemberId: uint64(m.cfg.MemberID), DataKey: m.cfg.Ring.Keys().Current()}, nil
 }

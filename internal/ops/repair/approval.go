@@ -78,10 +78,10 @@ func (m *Manager) ask(
 	patience time.Duration,
 	use func(http.Header, io.Reader) error,
 ) error {
-	client, closeClient := m.Connect()
+	client, closeClient := m.cfg.Connect()
 	defer closeClient()
 	last := errNoLeader
-	for end := m.Clock.Now().Add(patience); ; {
+	for end := m.cfg.Clock.Now().Add(patience); ; {
 		for _, url := range j.Peers {
 			switch err := m.post(ctx, client, j, url+Path+step, use); {
 			case err == nil, errors.Is(err, vfs.ErrNoSpace):
@@ -90,7 +90,7 @@ func (m *Manager) ask(
 				last = err
 			}
 		}
-		if !m.Clock.Now().Before(end) || !lifecycle.New(m.Clock).Sleep(ctx, askPause) {
+		if !m.cfg.Clock.Now().Before(end) || !lifecycle.New(m.cfg.Clock).Sleep(ctx, askPause) {
 			return last
 		}
 	}
@@ -109,9 +109,9 @@ func (m *Manager) post(
 	if err != nil {
 		return err
 	}
-	ctx, progress, cancel := lifecycle.WithStallLimit(ctx, m.Clock, silence)
+	ctx, progress, cancel := lifecycle.WithStallLimit(ctx, m.cfg.Clock, silence)
 	defer cancel()
-	alive := m.Alive
+	alive := m.cfg.Alive
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{Got1xxResponse: func(int, textproto.MIMEHeader) error {
 		progress()
 		alive()
@@ -122,7 +122,7 @@ func (m *Manager) post(
 		return err
 	}
 	req.Header.Set(headerCluster, j.Cluster.String())
-	m.Alive()
+	m.cfg.Alive()
 	resp, err := client.RoundTrip(req)
 	if err != nil {
 		return errNoLeader
@@ -133,7 +133,7 @@ func (m *Manager) post(
 		if use == nil {
 			return nil
 		}
-		return use(resp.Header, &progressReader{body: resp.Body, m: m, progress: progress, alive: m.Clock.Now()})
+		return use(resp.Header, &progressReader{body: resp.Body, m: m, progress: progress, alive: m.cfg.Clock.Now()})
 	case http.StatusConflict:
 		reason, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // a part of it will do
 		return fmt.Errorf("the cluster refuses: %s", bytes.TrimSpace(reason))
@@ -156,9 +156,9 @@ type progressReader struct {
 
 func (a *progressReader) Read(b []byte) (int, error) {
 	a.progress()
-	if now := a.m.Clock.Now(); now.Sub(a.alive) >= aliveInterval {
+	if now := a.m.cfg.Clock.Now(); now.Sub(a.alive) >= aliveInterval {
 		a.alive = now
-		a.m.Alive()
+		a.m.cfg.Alive()
 	}
 	return a.body.Read(b)
 }

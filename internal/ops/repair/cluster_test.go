@@ -156,7 +156,7 @@ func (c *cluster) call(client http.RoundTripper, uri string, body any) (int, str
 	must(c.t, err)
 	r, err := http.NewRequestWithContext(c.t.Context(), http.MethodPost, "http://"+address(0)+uri, bytes.NewReader(text))
 	must(c.t, err)
-	r.Header.Set("X-Etcd-Cluster-ID", c.members[0].Server.Cluster.ClusterID.String())
+	r.Header.Set("X-Etcd-Cluster-ID", c.id().String())
 	resp, err := client.RoundTrip(r)
 	must(c.t, err)
 	defer resp.Body.Close()
@@ -167,7 +167,7 @@ func (c *cluster) call(client http.RoundTripper, uri string, body any) (int, str
 
 // stoppedMember stops member 2. It returns that member, and a plain client of the peer ports.
 func (c *cluster) stoppedMember() (membership.Member, http.RoundTripper) {
-	m, _ := c.members[0].Server.Cluster.Members.Get(c.members[2].ID())
+	m, _ := c.members[0].Server.Machine().Members.Get(c.members[2].ID())
 	c.stop(2)
 	return m, &http.Transport{DialContext: c.dial, DisableKeepAlives: true}
 }
@@ -182,7 +182,7 @@ func (c *cluster) requestFor(uri string, m membership.Member) any {
 	if strings.HasSuffix(uri, "replace") || strings.HasSuffix(uri, "promote") {
 		kind = scrub.Identity
 	}
-	return map[string]any{"kind": kind, "last": 1000, "member": m, "generation": c.members[0].Server.Generation.Current().ID}
+	return map[string]any{"kind": kind, "last": 1000, "member": m, "generation": c.generation(0).ID}
 }
 
 // TestPeerPortServesOnlyMembers makes the same requests as a stranger and as a stopped member.
@@ -215,7 +215,7 @@ func TestPeerPortServesOnlyMembers(t *testing.T) {
 		c.wantLogged(sentSnapshot, 1)
 		c.call(client, repair.Path+"replace", c.requestFor("replace", stopped))
 		c.wantLogged("replacing a member whose raft log is damaged", 1)
-		all := c.members[0].Server.Cluster.Members.All()
+		all := c.members[0].Server.Machine().Members.All()
 		if !slices.ContainsFunc(
 			all,
 			func(m membership.Member) bool { return m.IsLearner && slices.Equal(m.PeerURLs, registered) },

@@ -34,18 +34,18 @@ var (
 // diagnose returns the repair that the files need, which is m.job if an earlier repair should be
 // resumed. It changes nothing on disk.
 func (m *Manager) diagnose(damage error) (*job, error) {
-	j := &job{Damage: scrub.Describe(m.Clock.Now(), m.Dirs.Member, damage), Peers: m.knownPeers()}
+	j := &job{Damage: scrub.Describe(m.cfg.Clock.Now(), m.cfg.Dirs.Member, damage), Peers: m.knownPeers()}
 	if len(j.Peers) == 0 {
 		return nil, errAlone
 	}
-	mark, _ := wal.ReadMark(m.FS, path.Join(m.Dirs.Checkpoints, wal.MarkName)) // treat a damaged mark as missing
-	log, damaged, err := wal.Inspect(m.WAL, mark)
+	mark, _ := wal.ReadMark(m.cfg.FS, path.Join(m.cfg.Dirs.Checkpoints, wal.MarkName)) // treat a damaged mark as missing
+	log, damaged, err := wal.Inspect(m.cfg.WAL, mark)
 	if err != nil || len(log.Metadata) == 0 {
 		return nil, errNoLog
 	}
 	j.request = request{
 		Kind:      scrub.State,
-		Member:    membership.Member{Name: m.Name},
+		Member:    membership.Member{Name: m.cfg.Name},
 		Committed: max(mark.Index, base.Index(log.HardState.GetCommit())),
 		Last:      log.LastIndex,
 		LastTerm:  max(log.LastTerm, mark.Term),
@@ -78,10 +78,10 @@ func (m *Manager) diagnose(damage error) (*job, error) {
 
 // storedGeneration returns the generation in the newest readable checkpoint, or 0 if there is none.
 func (m *Manager) storedGeneration() base.GenerationID {
-	indexes, _ := checkpoint.List(m.FS, m.Dirs.Checkpoints) // on error, the generation is unknown
+	indexes, _ := checkpoint.List(m.cfg.FS, m.cfg.Dirs.Checkpoints) // on error, the generation is unknown
 	for _, index := range indexes {
 		var store state.GenerationStore
-		ck, err := checkpoint.Read(m.files(), path.Join(m.Dirs.Checkpoints, checkpoint.FileName(index)))
+		ck, err := checkpoint.Read(m.files(), path.Join(m.cfg.Dirs.Checkpoints, checkpoint.FileName(index)))
 		if err == nil && store.Restore(ck) == nil {
 			return store.Lineage().ID
 		}
@@ -96,9 +96,9 @@ func (m *Manager) knownPeers() (urls []string) {
 	if m.job != nil {
 		urls = m.job.Peers
 	}
-	indexes, _ := checkpoint.List(m.FS, m.Dirs.Checkpoints) // on error, fall back to --initial-cluster
+	indexes, _ := checkpoint.List(m.cfg.FS, m.cfg.Dirs.Checkpoints) // on error, fall back to --initial-cluster
 	for _, index := range indexes {
-		ck, err := checkpoint.Read(m.files(), path.Join(m.Dirs.Checkpoints, checkpoint.FileName(index)))
+		ck, err := checkpoint.Read(m.files(), path.Join(m.cfg.Dirs.Checkpoints, checkpoint.FileName(index)))
 		if err != nil || ck.Applied == 0 { // a checkpoint of the empty state lists no members
 			continue
 		}
@@ -107,14 +107,14 @@ func (m *Manager) knownPeers() (urls []string) {
 			return m.withPeers(urls, stores.Members.All())
 		}
 	}
-	return m.withPeers(slices.Concat(urls, m.Peers), nil)
+	return m.withPeers(slices.Concat(urls, m.cfg.Peers), nil)
 }
 
 // withPeers returns urls plus the other members' peer URLs, without duplicates.
 func (m *Manager) withPeers(urls []string, all []membership.Member) []string {
 	urls = slices.Clone(urls)
 	for _, o := range all {
-		if o.Name != m.Name {
+		if o.Name != m.cfg.Name {
 			urls = append(urls, o.PeerURLs...)
 		}
 	}

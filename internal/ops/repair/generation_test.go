@@ -91,7 +91,7 @@ func TestEveryPathRejectsAnotherGeneration(t *testing.T) {
 			r, err := http.NewRequestWithContext(t.Context(), method, "http://"+address(0)+path, nil)
 			must(t, err)
 			r.Header.Set("X-Server-Version", config.Version)
-			r.Header.Set("X-Etcd-Cluster-ID", c.members[0].Server.Cluster.ClusterID.String())
+			r.Header.Set("X-Etcd-Cluster-ID", c.id().String())
 			r.Header.Set("X-Keelson-Generation", (c.generation(0).ID ^ 1).String())
 			resp, err := client.RoundTrip(r)
 			must(t, err)

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/app"
+	"keelson/internal/base"
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/base/wire"
@@ -232,3 +233,6 @@ func (c *cluster) wantLogged(message string, want int) {
 		c.t.Errorf("%q was logged %d times, want %d", message, got, want)
 	}
 }
+
+// id returns the ID of the cluster.
+func (c *cluster) id() base.ClusterID { return base.ClusterID(c.members[0].Server.Header().ClusterID) }

@@ -23,7 +23,7 @@ import (
 )
 
 // files returns the file system for checkpoints and the job.
-func (m *Manager) files() vfs.FS { return encryption.FS{FS: m.FS, Keys: m.Transfer.Keys} }
+func (m *Manager) files() vfs.FS { return encryption.FS{FS: m.cfg.FS, Keys: m.cfg.Transfer.Keys} }
 
 // receive stores the leader's snapshot next to the old files, and sets j.Received.
 func (m *Manager) receive(ctx context.Context, j *job, h http.Header, body io.Reader) error {
@@ -33,10 +33,10 @@ func (m *Manager) receive(ctx context.Context, j *job, h http.Header, body io.Re
 		return err
 	}
 	// Remove the revision logs of interrupted attempts.
-	if _, err := revlog.RemoveOthers(m.FS, m.Dirs.Member, j.Old...); err != nil {
+	if _, err := revlog.RemoveOthers(m.cfg.FS, m.cfg.Dirs.Member, j.Old...); err != nil {
 		return err
 	}
-	in, err := transfer.Receive(ctx, m.Transfer, &msg, transfer.FormatRecords, body)
+	in, err := transfer.Receive(ctx, m.cfg.Transfer, &msg, transfer.FormatRecords, body)
 	if err != nil {
 		return err
 	}
@@ -52,14 +52,14 @@ func (m *Manager) install() error {
 	if m.job == nil || m.job.Received == "" {
 		return nil
 	}
-	dir := path.Join(m.Dirs.Member, m.job.Received)
-	ck, _, err := checkpoint.Load(m.files(), dir, m.Logger)
+	dir := path.Join(m.cfg.Dirs.Member, m.job.Received)
+	ck, _, err := checkpoint.Load(m.files(), dir, m.cfg.Logger)
 	switch {
 	case errors.Is(err, checkpoint.ErrNone):
 		err = nil
 	case err == nil:
 		if err = m.switchTo(ck); err == nil {
-			err = m.FS.Remove(path.Join(dir, checkpoint.FileName(ck.Applied)))
+			err = m.cfg.FS.Remove(path.Join(dir, checkpoint.FileName(ck.Applied)))
 		}
 	}
 	if err != nil {
@@ -71,7 +71,7 @@ func (m *Manager) install() error {
 	}
 	// Sync even if the checkpoint was already gone, because an earlier process may have been killed here.
 	// If the checkpoint reappeared after raft has run, install would replace a raft log that holds votes.
-	if err := m.FS.SyncDir(dir); !errors.Is(err, fs.ErrNotExist) {
+	if err := m.cfg.FS.SyncDir(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
@@ -91,19 +91,19 @@ func (m *Manager) switchTo(ck *checkpoint.Checkpoint) error {
 			return err
 		}
 	}
-	_, err := checkpoint.Write(m.files(), m.Dirs.Checkpoints, ck)
+	_, err := checkpoint.Write(m.files(), m.cfg.Dirs.Checkpoints, ck)
 	return err
 }
 
 // createRaftLog creates an empty raft log with the member's new ID. The old raft log has been set
 // aside, so any segment that is there now is an empty segment left by an interrupted attempt.
 func (m *Manager) createRaftLog() error {
-	leftovers, err := wal.Segments(m.FS, m.Dirs.WAL)
+	leftovers, err := wal.Segments(m.cfg.FS, m.cfg.Dirs.WAL)
 	if err != nil {
 		return err
 	}
 	for _, segment := range leftovers {
-		if err := m.FS.Remove(path.Join(m.Dirs.WAL, segment.Name)); err != nil {
+		if err := m.cfg.FS.Remove(path.Join(m.cfg.Dirs.WAL, segment.Name)); err != nil {
 			return err
 		}
 	}
@@ -112,7 +112,7 @@ func (m *Manager) createRaftLog() error {
 	if metadata, err = wal.AppendOrigin(metadata, j.Origin); err != nil {
 		return err
 	}
-	w, err := wal.Create(m.WAL, metadata)
+	w, err := wal.Create(m.cfg.WAL, metadata)
 	if err != nil {
 		return err
 	}

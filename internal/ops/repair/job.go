@@ -58,7 +58,7 @@ type job struct {
 
 const maxJSONBytes = 1 << 20
 
-func (m *Manager) jobFile() string { return m.Dirs.RepairFile() }
+func (m *Manager) jobFile() string { return m.cfg.Dirs.RepairFile() }
 
 // load reads the saved job into m.job, if the job file exists.
 func (m *Manager) load() error {
@@ -85,16 +85,16 @@ func (m *Manager) save(j *job) error {
 		return err
 	}
 	m.job = j
-	return vfs.Move(m.FS, m.jobFile()+".tmp", m.jobFile())
+	return vfs.Move(m.cfg.FS, m.jobFile()+".tmp", m.jobFile())
 }
 
 // drop deletes the job, durably.
 func (m *Manager) drop() error {
 	m.job = nil
-	if err := m.FS.Remove(m.jobFile()); err != nil {
+	if err := m.cfg.FS.Remove(m.jobFile()); err != nil {
 		return err
 	}
-	return m.FS.SyncDir(m.Dirs.Member)
+	return m.cfg.FS.SyncDir(m.cfg.Dirs.Member)
 }
 
 // At most maxReplacements members get a new ID within replacementTime.

@@ -21,7 +21,6 @@ import (
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/consensus/peerapi"
 	"keelson/internal/ops/scrub"
-	"keelson/internal/server"
 	"keelson/internal/server/caller"
 	"keelson/internal/state/alarm"
 	"keelson/internal/state/membership"
@@ -29,7 +28,7 @@ import (
 
 // Leader serves the requests under Path on the peer port. It acts only while this member is the leader.
 type Leader struct {
-	Server        *server.Server
+	Running       *Running
 	FirstRevision int64 // 0 if unknown
 	MaxLearners   int
 	Logger        *zap.Logger
@@ -43,14 +42,14 @@ type Leader struct {
 
 func (l *Leader) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var req request
-	c := l.Server.Cluster
+	c := l.Running
 	switch {
 	case r.Method != http.MethodPost || decode(r.Body, &req) != nil:
 		http.Error(w, "not a request for a repair", http.StatusBadRequest)
 	case r.Header.Get(headerCluster) != c.ClusterID.String(),
 		req.FirstRevision != 0 && l.FirstRevision != 0 && req.FirstRevision != l.FirstRevision:
 		http.Error(w, "the files are of another cluster", http.StatusConflict)
-	case c.Leader.Term() == 0:
+	case c.Leadership.Term() == 0:
 		w.WriteHeader(http.StatusMisdirectedRequest)
 		_ = json.NewEncoder(w).Encode(c.Members.All()) // fails only if the member has disconnected
 	default:
@@ -64,14 +63,14 @@ func (l *Leader) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // admit serves a request if it comes from the very member that it asks to repair.
 func (l *Leader) admit(w http.ResponseWriter, r *http.Request, req *request) error {
 	id := req.Member.ID
-	if _, replaced := l.Server.Cluster.Members.Get(req.idAfter()); replaced {
+	if _, replaced := l.Running.Members.Get(req.idAfter()); replaced {
 		id = req.idAfter()
 	}
 	damaged, err := l.Verify(r, id)
 	if err != nil {
 		return err
 	}
-	if err := checkGeneration(req.Generation, l.Server.Generation.Current().ID); err != nil {
+	if err := checkGeneration(req.Generation, l.Running.Generation().ID); err != nil {
 		return err
 	}
 	req.Member.PeerURLs = damaged.PeerURLs // a repair never moves a member
@@ -97,7 +96,7 @@ func checkGeneration(damaged, leader base.GenerationID) error {
 }
 
 func (l *Leader) serve(w http.ResponseWriter, r *http.Request, req *request, damaged membership.Member) error {
-	ctx, c := r.Context(), l.Server.Cluster
+	ctx, c := r.Context(), l.Running
 	step := strings.TrimPrefix(r.URL.Path, Path)
 	audit := func(text string) { peerapi.Audit(l.Logger, text, r, damaged, zap.String("kind", req.Kind)) }
 	limited, cancel := c.Life.WithTimeout(ctx, silence)
@@ -106,7 +105,7 @@ func (l *Leader) serve(w http.ResponseWriter, r *http.Request, req *request, dam
 		if req.Kind != scrub.Identity || !c.Members.IsRemoved(req.Member.ID) {
 			return errors.New("the learner does not replace a member")
 		}
-		_, err := c.Promote(caller.AsRoot(limited), req.idAfter())
+		_, err := c.Membership.Promote(caller.AsRoot(limited), req.idAfter())
 		if err == nil {
 			audit("promoted a member after its repair")
 		}
@@ -122,14 +121,14 @@ func (l *Leader) serve(w http.ResponseWriter, r *http.Request, req *request, dam
 			return err
 		}
 		if req.Kind == scrub.Divergence {
-			if err := l.Server.HashCheck.CheckWitnesses(limited, req.Member.ID); err != nil {
+			if err := c.Hashes.CheckWitnesses(limited, req.Member.ID); err != nil {
 				return err
 			}
 		}
 		if err := l.confirm(ctx, w, req); err != nil {
 			return err
 		}
-		w.Header().Set(headerBytes, fmt.Sprint(l.Server.Log().Stats().LiveBytes))
+		w.Header().Set(headerBytes, fmt.Sprint(c.Member.Log().Stats().LiveBytes))
 		own, _ := c.Members.Get(req.Member.ID)
 		return json.NewEncoder(w).Encode(own)
 	case stepReplace:
@@ -151,10 +150,10 @@ func (l *Leader) serve(w http.ResponseWriter, r *http.Request, req *request, dam
 // confirm returns an error unless a quorum that excludes the damaged member has the same data as the
 // leader. It may take minutes.
 func (l *Leader) confirm(ctx context.Context, w http.ResponseWriter, req *request) error {
-	s := l.Server
-	return whileProcessing(w, s.Cluster.Clock, func() error {
+	c := l.Running
+	return whileProcessing(w, c.Clock, func() error {
 		return l.Guard.Do("compare hashes for a repair", func() error {
-			return s.HashCheck.ConfirmData(ctx, req.Member.ID, s.Log().Stats().LiveBytes)
+			return c.Hashes.ConfirmData(ctx, req.Member.ID, c.Member.Log().Stats().LiveBytes)
 		})
 	})
 }
@@ -177,11 +176,11 @@ func whileProcessing(w http.ResponseWriter, c clock.Clock, f func() error) error
 
 // look returns the cluster as of a linearizable read.
 func (l *Leader) look(ctx context.Context) (*view, error) {
-	s, c := l.Server, l.Server.Cluster
-	if s.HashCheck.DigestInterval > 0 {
-		s.HashCheck.CompareDigests(ctx)
+	c := l.Running
+	if c.Digests {
+		c.Hashes.CompareDigests(ctx)
 	}
-	if err := s.Linearize(ctx); err != nil {
+	if err := c.Member.Linearize(ctx); err != nil {
 		return nil, err
 	}
 	progress, leads := c.Progress(ctx)
@@ -191,17 +190,17 @@ func (l *Leader) look(ctx context.Context) (*view, error) {
 	v := &view{
 		now:        c.Clock.Now(),
 		term:       progress.Term,
-		applied:    s.Applied(),
+		applied:    c.Member.Applied(),
 		replaced:   l.replaced,
 		noLearners: l.MaxLearners < 1,
 	}
-	v.suspects = append(v.suspects, s.HashCheck.Equality().Different...)
-	for _, a := range s.Machine().Alarms.List(alarm.Corrupt) {
+	v.suspects = append(v.suspects, c.Hashes.Equality().Different...)
+	for _, a := range c.Alarms.List(alarm.Corrupt) {
 		v.suspects = append(v.suspects, a.Member)
 	}
 	for _, m := range c.Members.All() {
 		p := progress.Members[m.ID]
-		runs := m.ID == c.ID || p.RecentActive && c.Leader.ConnectedSince(m.ID, v.now)
+		runs := m.ID == c.ID || p.RecentActive && c.Leadership.ConnectedSince(m.ID, v.now)
 		v.members = append(v.members, seen{Member: m, match: p.Match, runs: runs, healthy: runs && !p.Snapshot})
 	}
 	return v, nil
@@ -209,7 +208,7 @@ func (l *Leader) look(ctx context.Context) (*view, error) {
 
 // replace removes the damaged member and adds it back under its new ID. It is idempotent.
 func (l *Leader) replace(ctx context.Context, v *view, req *request) error {
-	c := l.Server.Cluster
+	c := l.Running
 	if req.Kind != scrub.Identity {
 		return errors.New("the member keeps its ID")
 	}
@@ -228,7 +227,7 @@ func (l *Leader) replace(ctx context.Context, v *view, req *request) error {
 	// Finish the second membership change even if the member disconnects, because no later request would.
 	ctx, cancel := c.Life.WithTimeout(context.WithoutCancel(ctx), silence)
 	defer cancel()
-	return c.Replace(
+	return c.Membership.Replace(
 		ctx,
 		req.Member.ID,
 		membership.Member{ID: req.idAfter(), Name: req.Member.Name, PeerURLs: req.Member.PeerURLs},
@@ -238,7 +237,7 @@ func (l *Leader) replace(ctx context.Context, v *view, req *request) error {
 // send streams a snapshot to w. It returns an error only if it has written nothing.
 func (l *Leader) send(ctx context.Context, w http.ResponseWriter, to base.MemberID) error {
 	begun := false
-	err := l.Server.CatchUp.Write(ctx, w, to, func(msg *raftpb.Message) error {
+	err := l.Running.Snapshots.Write(ctx, w, to, func(msg *raftpb.Message) error {
 		b, err := proto.Marshal(msg)
 		w.Header().Set(headerSnapshot, base64.StdEncoding.EncodeToString(b))
 		begun = err == nil

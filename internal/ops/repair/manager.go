@@ -39,9 +39,12 @@ type Config struct {
 
 // Manager repairs this member. Call Open, then Run.
 type Manager struct {
-	Config
+	cfg Config
 	job *job // nil if no repair is in progress
 }
+
+// New returns a Manager.
+func New(cfg Config) *Manager { return &Manager{cfg: cfg} }
 
 // byHand is the advice that we give the operator when a repair fails.
 const byHand = "remove this member from the cluster and add it again with an empty data directory"
@@ -58,7 +61,7 @@ func (m *Manager) Open(ctx context.Context, open func() error) error {
 	m.remindOfKept()
 	waiting := m.job != nil && m.job.Received == ""
 	var damage error
-	if waiting && m.Enabled && m.job.Kind != scrub.State {
+	if waiting && m.cfg.Enabled && m.job.Kind != scrub.State {
 		damage = fmt.Errorf(
 			"%s needs a repair: %s; start it again when the other members run, or %s",
 			m.job.Damage.File,
@@ -67,14 +70,14 @@ func (m *Manager) Open(ctx context.Context, open func() error) error {
 		)
 	} else {
 		damage = open()
-		if m.Enabled && isDamage(damage) {
+		if m.cfg.Enabled && isDamage(damage) {
 			damage = open() // retry, in case it was a transient memory error
 		}
 		if damage == nil && waiting {
-			m.Logger.Warn("starting without a repair that had begun", zap.String("reason", m.job.Damage.Reason))
+			m.cfg.Logger.Warn("starting without a repair that had begun", zap.String("reason", m.job.Damage.Reason))
 			return m.drop()
 		}
-		if !m.Enabled || !isDamage(damage) {
+		if !m.cfg.Enabled || !isDamage(damage) {
 			return damage
 		}
 	}
@@ -82,7 +85,7 @@ func (m *Manager) Open(ctx context.Context, open func() error) error {
 	case errors.Is(err, errAlone):
 		return damage
 	case err != nil:
-		m.Logger.Error("this member cannot repair itself", zap.Error(err))
+		m.cfg.Logger.Error("this member cannot repair itself", zap.Error(err))
 		return fmt.Errorf("%w (no self-repair: %w)", damage, err)
 	}
 	if err := m.install(); err != nil {
@@ -98,8 +101,8 @@ func (m *Manager) fetch(ctx context.Context, damage error) error {
 	if err != nil {
 		return err
 	}
-	m.Logger.Warn("this member needs the state of the leader", zap.String("kind", j.Kind), zap.Error(damage))
-	m.Begin()
+	m.cfg.Logger.Warn("this member needs the state of the leader", zap.String("kind", j.Kind), zap.Error(damage))
+	m.cfg.Begin()
 	if j != m.job {
 		if err := m.agree(ctx, j, startPatience); err != nil {
 			return err
@@ -133,7 +136,7 @@ func (m *Manager) fetch(ctx context.Context, damage error) error {
 
 // checkLimits returns an error if this member was repaired too often.
 func (m *Manager) checkLimits(kind string) error {
-	past, now := scrub.ReadRepairs(m.FS, m.ScrubFile), m.Clock.Now()
+	past, now := scrub.ReadRepairs(m.cfg.FS, m.cfg.ScrubFile), m.cfg.Clock.Now()
 	if err := past.Check(now); err != nil || kind != scrub.Identity {
 		return err
 	}
@@ -142,6 +145,6 @@ func (m *Manager) checkLimits(kind string) error {
 
 // revisionLogs returns the names of the directories with a revision log.
 func (m *Manager) revisionLogs() ([]string, error) {
-	names, err := m.FS.List(m.Dirs.Member)
+	names, err := m.cfg.FS.List(m.cfg.Dirs.Member)
 	return slices.DeleteFunc(names, func(n string) bool { return !revlog.IsDirName(n) }), err
 }

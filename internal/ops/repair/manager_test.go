@@ -35,7 +35,7 @@ func newManager(t *testing.T, disk vfs.FS) *Manager {
 	dirs := datadir.Of("/data", "")
 	must(t, disk.MkdirAll(dirs.Checkpoints))
 	must(t, disk.MkdirAll(dirs.WAL))
-	return &Manager{Config: Config{
+	return &Manager{cfg: Config{
 		Enabled:  true,
 		FS:       disk,
 		Dirs:     dirs,
@@ -65,7 +65,7 @@ func (p pipes) Accept() (net.Conn, error) {
 func agreeWith(t *testing.T, m *Manager, hashing time.Duration) error {
 	l := make(pipes)
 	s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_ = whileProcessing(w, m.Clock, func() error { <-time.After(hashing); return nil })
+		_ = whileProcessing(w, m.cfg.Clock, func() error { <-time.After(hashing); return nil })
 		w.Header().Set(headerBytes, "1000000")
 		_, _ = w.Write([]byte("{}"))
 	})}
@@ -76,7 +76,7 @@ func agreeWith(t *testing.T, m *Manager, hashing time.Duration) error {
 		l <- far
 		return near, nil
 	}}
-	m.Connect = func() (http.RoundTripper, func()) { return client, client.CloseIdleConnections }
+	m.cfg.Connect = func() (http.RoundTripper, func()) { return client, client.CloseIdleConnections }
 	return m.agree(t.Context(), &job{Peers: []string{"http://leader"}}, startPatience)
 }
 
@@ -84,7 +84,7 @@ func TestSlowHashes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newManager(t, memfs.NewMem())
 		var alive atomic.Int32
-		m.Alive = func() { alive.Add(1) }
+		m.cfg.Alive = func() { alive.Add(1) }
 		must(t, agreeWith(t, m, 30*aliveInterval+time.Second))
 		if alive.Load() < 30 {
 			t.Errorf("Alive was called %d times, want at least 30", alive.Load())
@@ -107,7 +107,7 @@ func TestNoSpace(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			disk := memfs.NewMem()
 			m := newManager(t, disk)
-			must(t, vfs.WriteFile(disk, m.Dirs.WAL+"/"+firstSegment, make([]byte, c.raftLog)))
+			must(t, vfs.WriteFile(disk, m.cfg.Dirs.WAL+"/"+firstSegment, make([]byte, c.raftLog)))
 			disk.SetQuota(c.quota)
 			err := agreeWith(t, m, 0)
 			if !errors.Is(err, c.want) {
@@ -123,16 +123,17 @@ func TestNoSpace(t *testing.T) {
 // TestNoSecondTry checks that the original files are kept if the received snapshot is also damaged.
 func TestNoSecondTry(t *testing.T) {
 	m := newManager(t, memfs.NewMem())
-	w, err := wal.Create(m.WAL, wal.AppendMetadata(nil, 1, 2))
+	w, err := wal.Create(m.cfg.WAL, wal.AppendMetadata(nil, 1, 2))
 	must(t, err)
 	must(t, w.Close())
-	must(t, m.FS.MkdirAll("/data/"+datadir.ReplacedPrefix+"1"))
-	must(t, m.FS.MkdirAll("/data/member/revlog-9"))
+	must(t, m.cfg.FS.MkdirAll("/data/"+datadir.ReplacedPrefix+"1"))
+	must(t, m.cfg.FS.MkdirAll("/data/member/revlog-9"))
 	must(t, m.save(&job{Peers: []string{"http://leader"}, Received: "revlog-9"}))
 	err = m.Open(t.Context(), func() error { return &wal.CorruptError{} })
-	if err == nil || !strings.Contains(err.Error(), "before the last repair was over") || len(m.Dirs.Replaced(m.FS)) != 1 {
+	if err == nil || !strings.Contains(err.Error(), "before the last repair was over") ||
+		len(m.cfg.Dirs.Replaced(m.cfg.FS)) != 1 {
 		t.Errorf("Open() = %v, replaced directories %v; want an unfinished-repair error and one directory",
-			err, m.Dirs.Replaced(m.FS))
+			err, m.cfg.Dirs.Replaced(m.cfg.FS))
 	}
 }
 
@@ -140,12 +141,12 @@ func TestNoSecondTry(t *testing.T) {
 // the first entry was applied, and therefore lists no members.
 func TestPeersWithEmptyCheckpoint(t *testing.T) {
 	m := newManager(t, memfs.NewMem())
-	m.Peers = []string{"http://other"}
+	m.cfg.Peers = []string{"http://other"}
 	sections, err := state.NewMachine(1, 1).Sections(nil)
 	must(t, err)
-	_, err = checkpoint.Write(m.files(), m.Dirs.Checkpoints, &checkpoint.Checkpoint{Revision: 1, Sections: sections})
+	_, err = checkpoint.Write(m.files(), m.cfg.Dirs.Checkpoints, &checkpoint.Checkpoint{Revision: 1, Sections: sections})
 	must(t, err)
-	if got := m.knownPeers(); !slices.Equal(got, m.Peers) {
-		t.Errorf("knownPeers() = %q, want %q", got, m.Peers)
+	if got := m.knownPeers(); !slices.Equal(got, m.cfg.Peers) {
+		t.Errorf("knownPeers() = %q, want %q", got, m.cfg.Peers)
 	}
 }

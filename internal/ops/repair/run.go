@@ -9,7 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/ops/scrub"
-	"keelson/internal/server"
 	"keelson/internal/state/membership"
 )
 
@@ -33,34 +32,40 @@ func (m *Manager) Report(list *scrub.Manager) {
 // restart the member, Run then waits until the member's data diverges from the majority's and the
 // leader approves a repair, and returns ErrRestart. Otherwise it returns nil, at the latest when ctx
 // is canceled.
-func (m *Manager) Run(ctx context.Context, s *server.Server, list *scrub.Manager, restarts bool) error {
-	m.Alive = func() {} // startup is over
-	if m.job != nil && !m.finish(ctx, s) || !m.Enabled || !restarts {
+func (m *Manager) Run(ctx context.Context, r *Running, list *scrub.Manager, restarts bool) error {
+	m.cfg.Alive = func() {} // startup is over
+	if m.job != nil {
+		finished := m.finish(ctx, r)
+		if !finished {
+			return nil
+		}
+	}
+	if !m.cfg.Enabled || !restarts {
 		return nil
 	}
 	for reported := false; ; {
 		select {
-		case <-s.HashCheck.Outvoted():
+		case <-r.Hashes.Outvoted():
 		case <-ctx.Done():
 			return nil
 		}
-		d := scrub.Damage{Time: m.Clock.Now(), File: m.Dirs.Member, Reason: "its data differs from the majority's"}
-		err := m.fence(ctx, s, d)
+		d := scrub.Damage{Time: m.cfg.Clock.Now(), File: m.cfg.Dirs.Member, Reason: "its data differs from the majority's"}
+		err := m.fence(ctx, r, d)
 		if err == nil {
-			m.Logger.Warn("this member's data differs from the majority's; the member stops serving until it is repaired")
+			m.cfg.Logger.Warn("this member's data differs from the majority's; the member stops serving until it is repaired")
 			return ErrRestart
 		}
 		if ctx.Err() == nil && !reported {
 			reported = true
-			m.Logger.Error("this member cannot repair itself", zap.Error(err))
+			m.cfg.Logger.Error("this member cannot repair itself", zap.Error(err))
 			list.Record(scrub.Divergence, d)
 		}
-		pause := min(retryFactor*m.Clock.Now().Sub(d.Time), maxRetryPause)
-		if !s.Cluster.Life.Sleep(ctx, pause) {
+		pause := min(retryFactor*m.cfg.Clock.Now().Sub(d.Time), maxRetryPause)
+		if !r.Life.Sleep(ctx, pause) {
 			return nil
 		}
 		select {
-		case <-s.HashCheck.Outvoted(): // drop a signal that may be out of date by now
+		case <-r.Hashes.Outvoted(): // drop a signal that may be out of date by now
 		default:
 		}
 	}
@@ -74,15 +79,15 @@ const (
 )
 
 // finish promotes the member if necessary and deletes the job. It returns false if ctx is canceled first.
-func (m *Manager) finish(ctx context.Context, s *server.Server) bool {
+func (m *Manager) finish(ctx context.Context, r *Running) bool {
 	for m.job.Promote {
 		select {
-		case <-s.Ready(): // it has applied an entry of its own, so it has caught up
+		case <-r.Member.Ready(): // it has applied an entry of its own, so it has caught up
 		case <-ctx.Done():
 			return false
 		}
-		m.job.Peers = m.withPeers(nil, s.Cluster.Members.All())
-		if !s.IsLearner() {
+		m.job.Peers = m.withPeers(nil, r.Members.All())
+		if !r.Member.IsLearner() {
 			break
 		}
 		err := m.ask(ctx, m.job, stepPromote, runPatience, nil)
@@ -92,31 +97,30 @@ func (m *Manager) finish(ctx context.Context, s *server.Server) bool {
 		if ctx.Err() != nil {
 			return false
 		}
-		m.Logger.Warn(
+		m.cfg.Logger.Warn(
 			"this member is still a learner after its repair; trying again, or run etcdctl member promote",
 			zap.Error(err),
 		)
 	}
 	if err := m.drop(); err != nil {
-		m.Logger.Warn("cannot remove the file of a finished repair; will retry at the next startup", zap.Error(err))
+		m.cfg.Logger.Warn("cannot remove the file of a finished repair; will retry at the next startup", zap.Error(err))
 	}
 	return true
 }
 
 // fence gives up leadership and asks the leader to approve the repair of this diverged member.
-func (m *Manager) fence(ctx context.Context, s *server.Server, d scrub.Damage) error {
+func (m *Manager) fence(ctx context.Context, r *Running, d scrub.Damage) error {
 	if err := m.checkLimits(scrub.Divergence); err != nil {
 		return err
 	}
-	c := s.Cluster
-	if c.Leader.Term() != 0 {
-		c.Leader.Resign()
+	if r.Leadership.Term() != 0 {
+		r.Leadership.Resign()
 	}
 	return m.agree(ctx, &job{
 		request: request{
-			Kind: scrub.Divergence, Cluster: c.ClusterID, Generation: s.Generation.Current().ID,
-			Member: membership.Member{ID: c.ID, Name: m.Name},
+			Kind: scrub.Divergence, Cluster: r.ClusterID, Generation: r.Generation().ID,
+			Member: membership.Member{ID: r.ID, Name: m.cfg.Name},
 		},
-		Damage: d, Peers: m.withPeers(nil, c.Members.All()),
+		Damage: d, Peers: m.withPeers(nil, r.Members.All()),
 	}, runPatience)
 }

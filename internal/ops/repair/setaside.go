@@ -36,34 +36,34 @@ const minHeadroom = 16 << 20
 // and the next segments of both logs.
 func (m *Manager) checkSpace(kind string, stateBytes int64) error {
 	// Each log has an active and a spare segment. Segments start small and grow with the store.
-	segments := cmp.Or(m.WAL.SegmentBytes, wal.DefaultSegmentBytes) +
-		cmp.Or(m.Transfer.SegmentBytes, revlog.DefaultSegmentBytes)
+	segments := cmp.Or(m.cfg.WAL.SegmentBytes, wal.DefaultSegmentBytes) +
+		cmp.Or(m.cfg.Transfer.SegmentBytes, revlog.DefaultSegmentBytes)
 	headroom := min(2*segments, minHeadroom+stateBytes)
 	sidecars := stateBytes / 4
 	need := stateBytes + sidecars + headroom
 	if kind == scrub.Identity {
-		if err := m.checkFree(m.Dirs.WAL, min(headroom, minHeadroom)); err != nil {
+		if err := m.checkFree(m.cfg.Dirs.WAL, min(headroom, minHeadroom)); err != nil {
 			return err
 		}
-		return m.checkFree(m.Dirs.Member, need)
+		return m.checkFree(m.cfg.Dirs.Member, need)
 	}
-	raftLog, err := wal.Segments(m.FS, m.Dirs.WAL) // setAside copies it
+	raftLog, err := wal.Segments(m.cfg.FS, m.cfg.Dirs.WAL) // setAside copies it
 	if err != nil {
 		return err
 	}
 	for _, segment := range raftLog {
 		need += segment.Bytes
 	}
-	return m.checkFree(m.Dirs.Member, need)
+	return m.checkFree(m.cfg.Dirs.Member, need)
 }
 
 func (m *Manager) checkFree(dir string, need int64) error {
-	free, err := m.FS.FreeBytes(dir)
+	free, err := m.cfg.FS.FreeBytes(dir)
 	if err != nil || free >= need { // if the free space is unknown, the transfer will show it
 		return nil
 	}
 	advice := "free some space"
-	if earlier := m.Dirs.Replaced(m.FS); len(earlier) > 0 {
+	if earlier := m.cfg.Dirs.Replaced(m.cfg.FS); len(earlier) > 0 {
 		advice += ", for example by moving away " + strings.Join(earlier, " and ")
 	}
 	return fmt.Errorf("%w: a repair keeps the old files, so it needs %s in %s, where %s are free; %s",
@@ -80,24 +80,26 @@ func (m *Manager) setAside() error {
 			return err
 		}
 	}
-	kept := path.Join(m.Dirs.Member, j.Kept)
+	kept := path.Join(m.cfg.Dirs.Member, j.Kept)
 	if err := m.makeKeptDir(kept); err != nil {
 		return err
 	}
-	err := m.moveAway(m.Dirs.Checkpoints, path.Join(kept, "snap"), func(name string) bool {
+	err := m.moveAway(m.cfg.Dirs.Checkpoints, path.Join(kept, "snap"), func(name string) bool {
 		isOldMark := name == wal.MarkName && j.Kind == scrub.Identity
 		return strings.Contains(name, ".ckpt") || name == mvcc.IndexFileName || isOldMark
 	})
 	if err != nil {
 		return err
 	}
-	err = m.moveAway(m.Dirs.Member, kept, func(name string) bool { return revlog.IsDirName(name) && name != j.Received })
+	err = m.moveAway(m.cfg.Dirs.Member, kept, func(name string) bool {
+		return revlog.IsDirName(name) && name != j.Received
+	})
 	if err != nil {
 		return err
 	}
 	keptWAL := path.Join(kept, "wal")
 	if j.Kind == scrub.Identity {
-		err = m.moveAway(m.Dirs.WAL, keptWAL, func(name string) bool { return strings.Contains(name, ".wal") })
+		err = m.moveAway(m.cfg.Dirs.WAL, keptWAL, func(name string) bool { return strings.Contains(name, ".wal") })
 	} else {
 		err = m.copyRaftLog(keptWAL)
 	}
@@ -112,7 +114,7 @@ func (m *Manager) setAside() error {
 // is not enough, because the clock may have been set back.
 func (m *Manager) unusedName() string {
 	first := datadir.ReplacedPrefix + m.job.Damage.Time.UTC().Format("20060102T150405Z")
-	used := m.Dirs.Replaced(m.FS)
+	used := m.cfg.Dirs.Replaced(m.cfg.FS)
 	name := first
 	for n := 2; slices.ContainsFunc(used, func(dir string) bool { return path.Base(dir) == name }); n++ {
 		name = fmt.Sprintf("%s-%d", first, n)
@@ -121,10 +123,10 @@ func (m *Manager) unusedName() string {
 }
 
 func (m *Manager) makeDir(dir string) error {
-	if err := m.FS.MkdirAll(dir); err != nil {
+	if err := m.cfg.FS.MkdirAll(dir); err != nil {
 		return err
 	}
-	return m.FS.SyncDir(path.Dir(dir))
+	return m.cfg.FS.SyncDir(path.Dir(dir))
 }
 
 // makeKeptDir creates a directory for replaced files. It adds a copy of the keyring, because the
@@ -133,11 +135,11 @@ func (m *Manager) makeKeptDir(dir string) error {
 	if err := m.makeDir(dir); err != nil {
 		return err
 	}
-	err := m.copyFile(path.Join(m.Dirs.Member, keyring.FileName), path.Join(dir, keyring.FileName))
+	err := m.copyFile(path.Join(m.cfg.Dirs.Member, keyring.FileName), path.Join(dir, keyring.FileName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // without a keyring the member is not encrypted
 		return err
 	}
-	return m.FS.SyncDir(dir)
+	return m.cfg.FS.SyncDir(dir)
 }
 
 // moveAway moves the matching files to another directory. If the destination is on another file system, it
@@ -159,7 +161,7 @@ func (m *Manager) moveAway(from, to string, match func(name string) bool) error 
 }
 
 func (m *Manager) moveFiles(from, to string, match func(name string) bool) error {
-	names, err := m.FS.List(from)
+	names, err := m.cfg.FS.List(from)
 	if err != nil {
 		return err
 	}
@@ -167,14 +169,14 @@ func (m *Manager) moveFiles(from, to string, match func(name string) bool) error
 		if !match(name) {
 			continue
 		}
-		if err := m.FS.Rename(path.Join(from, name), path.Join(to, name)); err != nil {
+		if err := m.cfg.FS.Rename(path.Join(from, name), path.Join(to, name)); err != nil {
 			return err
 		}
 	}
-	if err := m.FS.SyncDir(to); err != nil {
+	if err := m.cfg.FS.SyncDir(to); err != nil {
 		return err
 	}
-	return m.FS.SyncDir(from)
+	return m.cfg.FS.SyncDir(from)
 }
 
 // isCrossDevice reports whether a rename failed because its target is on another file system.
@@ -186,7 +188,7 @@ func isCrossDevice(err error) bool {
 // copyRaftLog copies a raft log that stays in use. It holds the only copy of the writes since the
 // last checkpoint, and the member drops these entries once it has the leader's snapshot.
 func (m *Manager) copyRaftLog(to string) error {
-	segments, err := wal.Segments(m.FS, m.Dirs.WAL)
+	segments, err := wal.Segments(m.cfg.FS, m.cfg.Dirs.WAL)
 	if err != nil {
 		return err
 	}
@@ -194,17 +196,17 @@ func (m *Manager) copyRaftLog(to string) error {
 		return err
 	}
 	for _, segment := range segments {
-		m.Alive()
-		if err := m.copyFile(path.Join(m.Dirs.WAL, segment.Name), path.Join(to, segment.Name)); err != nil {
+		m.cfg.Alive()
+		if err := m.copyFile(path.Join(m.cfg.Dirs.WAL, segment.Name), path.Join(to, segment.Name)); err != nil {
 			return err
 		}
 	}
-	return m.FS.SyncDir(to)
+	return m.cfg.FS.SyncDir(to)
 }
 
 // copyFile copies a file and syncs the copy, but not its directory.
 func (m *Manager) copyFile(from, to string) error {
-	src, err := m.FS.Open(from)
+	src, err := m.cfg.FS.Open(from)
 	if err != nil {
 		return err
 	}
@@ -213,7 +215,7 @@ func (m *Manager) copyFile(from, to string) error {
 	if err != nil {
 		return err
 	}
-	dst, err := m.FS.Create(to)
+	dst, err := m.cfg.FS.Create(to)
 	if err != nil {
 		return err
 	}
@@ -228,15 +230,15 @@ func (m *Manager) copyFile(from, to string) error {
 // and survive the removal of the member's directory. If that fails, for example because the
 // member's directory is a mount point, they are safe where they are.
 func (m *Manager) publishKept() {
-	if m.FS.Rename(path.Join(m.Dirs.Member, m.job.Kept), path.Join(m.Dirs.Data, m.job.Kept)) == nil {
-		_ = m.FS.SyncDir(m.Dirs.Data) // after a crash they are in either place
+	if m.cfg.FS.Rename(path.Join(m.cfg.Dirs.Member, m.job.Kept), path.Join(m.cfg.Dirs.Data, m.job.Kept)) == nil {
+		_ = m.cfg.FS.SyncDir(m.cfg.Dirs.Data) // after a crash they are in either place
 	}
 }
 
 // remindOfKept logs the location of the files that repairs have replaced.
 func (m *Manager) remindOfKept() {
-	if dirs := m.Dirs.Replaced(m.FS); len(dirs) > 0 {
-		m.Logger.Warn("the files that a repair replaced are kept; remove them once you know that the cluster has your data",
+	if dirs := m.cfg.Dirs.Replaced(m.cfg.FS); len(dirs) > 0 {
+		m.cfg.Logger.Warn("the files that a repair replaced are kept; remove them once you know that the cluster has your data",
 			zap.Strings("directories", dirs))
 	}
 }

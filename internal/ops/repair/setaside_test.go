@@ -51,7 +51,7 @@ func beforeInstall(t *testing.T, kind string, mounts ...string) *memfs.Mem {
 
 func install(t *testing.T, disk vfs.FS) error {
 	m := newManager(t, memfs.NewMem())
-	m.FS, m.WAL.FS = disk, disk
+	m.cfg.FS, m.cfg.WAL.FS = disk, disk
 	return m.Open(t.Context(), func() error { return nil })
 }
 

@@ -72,7 +72,7 @@ type Config struct {
 
 // Manager reads the files of a member. All methods but Run may be called from any goroutine.
 type Manager struct {
-	Config
+	cfg    Config
 	asked  chan struct{} // wakes Run
 	saving chan struct{} // has a token while the position is written
 
@@ -112,7 +112,7 @@ var Kinds = []string{Values, Checkpoint, RaftLog, Keyring, State, Divergence, Id
 
 // New returns a Manager that resumes from the position saved on disk.
 func New(cfg Config) *Manager {
-	m := &Manager{Config: cfg, asked: make(chan struct{}, 1), saving: make(chan struct{}, 1), counts: newCounts()}
+	m := &Manager{cfg: cfg, asked: make(chan struct{}, 1), saving: make(chan struct{}, 1), counts: newCounts()}
 	m.load()
 	return m
 }
@@ -130,7 +130,7 @@ func (m *Manager) Counts() Counts {
 		maps.Clone(m.counts.Damage),
 		maps.Clone(m.counts.Repaired),
 		maps.Clone(m.counts.Failed),
-		len(m.Equality().Different),
+		len(m.cfg.Equality().Different),
 	}
 }
 
@@ -141,11 +141,11 @@ func (m *Manager) Run(ctx context.Context) {
 			if !m.wait(ctx) {
 				return
 			}
-			if err := m.Seal(ctx); err != nil && ctx.Err() == nil {
-				m.Logger.Warn("the newest values are left out of the search for damage", zap.Error(err))
+			if err := m.cfg.Seal(ctx); err != nil && ctx.Err() == nil {
+				m.cfg.Logger.Warn("the newest values are left out of the search for damage", zap.Error(err))
 			}
-			now := m.Clock.Now()
-			m.update(func(p *position) { p.UnderWay, p.After, p.Next = true, "", now.Add(m.Interval) })
+			now := m.cfg.Clock.Now()
+			m.update(func(p *position) { p.UnderWay, p.After, p.Next = true, "", now.Add(m.cfg.Interval) })
 			m.save()
 		}
 		m.readAll(ctx)
@@ -155,14 +155,14 @@ func (m *Manager) Run(ctx context.Context) {
 // wait returns true when a scrub is due. Meanwhile it repairs the damage that ordinary reads find.
 func (m *Manager) wait(ctx context.Context) bool {
 	var due <-chan time.Time // never
-	if m.Interval > 0 {
-		t := m.Clock.NewTimer(m.position().Next.Sub(m.Clock.Now()))
+	if m.cfg.Interval > 0 {
+		t := m.cfg.Clock.NewTimer(m.position().Next.Sub(m.cfg.Clock.Now()))
 		defer t.Stop()
 		due = t.C()
 	}
 	var found <-chan struct{}
-	if m.Records != nil {
-		found = m.Records.found
+	if m.cfg.Records != nil {
+		found = m.cfg.Records.found
 	}
 	for {
 		select {
@@ -189,33 +189,33 @@ type file struct {
 func (m *Manager) files() []file {
 	var all []file
 	list := func(kind, dir string) []string {
-		names, err := m.FS.List(dir)
+		names, err := m.cfg.FS.List(dir)
 		if err != nil {
 			failure := fmt.Errorf("%w: %s", errUnavailable, err.Error())
 			all = append(all, file{kind, dir, func(func(int)) error { return failure }})
 		}
 		return names
 	}
-	for _, name := range list(Checkpoint, m.Checkpoints) {
-		if name := path.Join(m.Checkpoints, name); strings.HasSuffix(name, ".ckpt") {
+	for _, name := range list(Checkpoint, m.cfg.Checkpoints) {
+		if name := path.Join(m.cfg.Checkpoints, name); strings.HasSuffix(name, ".ckpt") {
 			all = append(all, file{Checkpoint, name, func(limiter func(int)) error { return m.checkpoint(name, limiter) }})
 		}
 	}
-	names := slices.Concat(list(RaftLog, m.RaftLog), m.WAL.InUse())
+	names := slices.Concat(list(RaftLog, m.cfg.RaftLog), m.cfg.WAL.InUse())
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if strings.HasSuffix(name, ".wal") {
 			all = append(
 				all,
-				file{RaftLog, path.Join(m.RaftLog, name), func(limiter func(int)) error { return m.raftLog(name, limiter) }},
+				file{RaftLog, path.Join(m.cfg.RaftLog, name), func(limiter func(int)) error { return m.raftLog(name, limiter) }},
 			)
 		}
 	}
-	for _, name := range m.Log().Sealed() {
+	for _, name := range m.cfg.Log().Sealed() {
 		all = append(all, file{Values, name, func(limiter func(int)) error { return m.segment(name, limiter) }})
 	}
-	if m.Ring != nil {
-		all = append(all, file{Keyring, m.KeyringFile, func(func(int)) error { return m.Ring.Check() }})
+	if m.cfg.Ring != nil {
+		all = append(all, file{Keyring, m.cfg.KeyringFile, func(func(int)) error { return m.cfg.Ring.Check() }})
 	}
 	slices.SortFunc(all, func(a, b file) int { return cmp.Compare(a.name, b.name) })
 	return all
@@ -226,8 +226,8 @@ func (m *Manager) files() []file {
 var errUnavailable = errors.New("it is missing or unreadable")
 
 func (m *Manager) raftLog(name string, limiter func(int)) error {
-	err := m.WAL.Check(name, limiter)
-	if errors.Is(err, fs.ErrNotExist) && slices.Contains(m.WAL.InUse(), name) {
+	err := m.cfg.WAL.Check(name, limiter)
+	if errors.Is(err, fs.ErrNotExist) && slices.Contains(m.cfg.WAL.InUse(), name) {
 		return errUnavailable
 	}
 	return err
@@ -235,27 +235,27 @@ func (m *Manager) raftLog(name string, limiter func(int)) error {
 
 func (m *Manager) segment(name string, limiter func(int)) error {
 	// The log reads through open file handles, so it does not notice that a file was deleted.
-	_, err := m.FS.Stat(name)
-	if errors.Is(err, fs.ErrNotExist) && slices.Contains(m.Log().Sealed(), name) {
+	_, err := m.cfg.FS.Stat(name)
+	if errors.Is(err, fs.ErrNotExist) && slices.Contains(m.cfg.Log().Sealed(), name) {
 		return errUnavailable
 	}
-	return m.Log().Check(name, limiter)
+	return m.cfg.Log().Check(name, limiter)
 }
 
 func (m *Manager) checkpoint(name string, limiter func(int)) error {
-	info, err := m.FS.Stat(name)
+	info, err := m.cfg.FS.Stat(name)
 	if err != nil {
 		return err
 	}
 	limiter(int(info.Size))
-	_, err = checkpoint.Read(m.Files, name)
+	_, err = checkpoint.Read(m.cfg.Files, name)
 	return err
 }
 
 // readAll reads the files after the position. It returns early when ctx ends.
 func (m *Manager) readAll(ctx context.Context) {
 	all := m.files()
-	pause, saved := m.Limiter(bytesPerS), m.Clock.Now()
+	pause, saved := m.cfg.Limiter(bytesPerS), m.cfg.Clock.Now()
 	limiter := func(n int) {
 		m.mu.Lock()
 		m.counts.Bytes += int64(n)
@@ -283,16 +283,16 @@ func (m *Manager) readAll(ctx context.Context) {
 		m.mu.Lock()
 		m.share = float64(first+i+1) / float64(len(all))
 		m.mu.Unlock()
-		if now := m.Clock.Now(); now.Sub(saved) >= saveInterval {
+		if now := m.cfg.Clock.Now(); now.Sub(saved) >= saveInterval {
 			saved = now
 			m.save()
 		}
 	}
-	now := m.Clock.Now()
+	now := m.cfg.Clock.Now()
 	m.update(func(p *position) {
 		p.UnderWay, p.Complete = false, now
-		if p.unrepaired(m.Clock.Now().Add(-retryInterval)) {
-			p.Next = now.Add(min(m.Interval, retryInterval))
+		if p.unrepaired(m.cfg.Clock.Now().Add(-retryInterval)) {
+			p.Next = now.Add(min(m.cfg.Interval, retryInterval))
 		}
 	})
 	m.save()
@@ -300,10 +300,10 @@ func (m *Manager) readAll(ctx context.Context) {
 
 // damaged reports a finding and repairs it.
 func (m *Manager) damaged(ctx context.Context, f file, err error) {
-	m.Logger.Error("a file is damaged", zap.String("file", f.name), zap.Error(err))
-	d := Describe(m.Clock.Now(), f.name, err)
+	m.cfg.Logger.Error("a file is damaged", zap.String("file", f.name), zap.Error(err))
+	d := Describe(m.cfg.Clock.Now(), f.name, err)
 	// Only a segment can be written again when it is gone: the log still has it open.
-	if m.Records != nil && (f.kind == Values || !errors.Is(err, errUnavailable)) {
+	if m.cfg.Records != nil && (f.kind == Values || !errors.Is(err, errUnavailable)) {
 		d.Repair = m.repair(ctx, f)
 	}
 	if ctx.Err() == nil { // otherwise the damage is found again after the restart
@@ -343,7 +343,7 @@ func (m *Manager) Record(kind string, d Damage) {
 			if !p.hasRepaired(d) {
 				p.Repairs = append(p.Repairs.After(d.Time.Add(-repairTime)), Repair{d.Time, kind})
 			}
-		case m.Records != nil:
+		case m.cfg.Records != nil:
 			m.counts.Failed[kind]++
 		}
 		p.add(d)
@@ -352,9 +352,9 @@ func (m *Manager) Record(kind string, d Damage) {
 	if d.Repair == "" {
 		return
 	}
-	m.Logger.Warn("a damaged file is repaired", zap.String("file", d.File), zap.String("how", d.Repair))
-	if err := m.position().Repairs.Check(m.Clock.Now()); err != nil {
-		m.Logger.Error("the next damage will not be repaired", zap.Error(err))
+	m.cfg.Logger.Warn("a damaged file is repaired", zap.String("file", d.File), zap.String("how", d.Repair))
+	if err := m.position().Repairs.Check(m.cfg.Clock.Now()); err != nil {
+		m.cfg.Logger.Error("the next damage will not be repaired", zap.Error(err))
 	}
 }
 
@@ -363,20 +363,20 @@ func (m *Manager) ScrubStatus(
 	ctx context.Context,
 	_ *keelsonv1.ScrubStatusRequest,
 ) (*keelsonv1.ScrubStatusResponse, error) {
-	if err := m.CheckRoot(ctx); err != nil {
+	if err := m.cfg.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	out := &keelsonv1.ScrubStatusResponse{
-		MemberId:       uint64(m.MemberID),
+		MemberId:       uint64(m.cfg.MemberID),
 		CompleteUnixMs: unixMs(m.at.Complete),
 		Reading:        m.at.UnderWay,
 	}
 	if m.at.UnderWay {
 		out.Percent = int32(100 * m.share)
 	}
-	if m.Interval > 0 {
+	if m.cfg.Interval > 0 {
 		out.NextUnixMs = unixMs(m.at.Next)
 	}
 	for _, d := range m.at.Damage {
@@ -385,7 +385,7 @@ func (m *Manager) ScrubStatus(
 			&keelsonv1.Damage{UnixMs: unixMs(d.Time), File: d.File, Offset: d.Offset, Reason: d.Reason, Repair: d.Repair},
 		)
 	}
-	equal := m.Equality()
+	equal := m.cfg.Equality()
 	out.EqualIndex, out.EqualUnixMs = uint64(equal.Index), unixMs(equal.Time)
 	for _, id := range equal.Different {
 		out.Different = append(out.Different, uint64(id))
@@ -403,11 +403,11 @@ func unixMs(t time.Time) int64 {
 
 // ScrubNow implements rpc.Operations.
 func (m *Manager) ScrubNow(ctx context.Context, _ *keelsonv1.ScrubNowRequest) (*keelsonv1.ScrubNowResponse, error) {
-	if err := m.CheckRoot(ctx); err != nil {
+	if err := m.cfg.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
 	if !m.position().UnderWay {
 		lifecycle.Signal(m.asked)
 	}
-	return &keelsonv1.ScrubNowResponse{MemberId: uint64(m.MemberID)}, nil
+	return &keelsonv1.ScrubNowResponse{MemberId: uint64(m.cfg.MemberID)}, nil
 }

@@ -71,19 +71,19 @@ func readPosition(fsys vfs.FS, file string) (p position, err error) {
 
 // load reads the saved position. If there is none, the first scrub begins after one interval.
 func (m *Manager) load() {
-	p, err := readPosition(m.FS, m.File)
+	p, err := readPosition(m.cfg.FS, m.cfg.File)
 	if err == nil {
 		m.at = p
 		return
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		m.Logger.Warn(
+		m.cfg.Logger.Warn(
 			"cannot read the saved scrub position; starting over",
-			zap.String("file", m.File),
+			zap.String("file", m.cfg.File),
 			zap.Error(err),
 		)
 	}
-	m.at = position{Next: m.Clock.Now().Add(m.Interval)}
+	m.at = position{Next: m.cfg.Clock.Now().Add(m.cfg.Interval)}
 	m.save()
 }
 
@@ -94,13 +94,13 @@ func (m *Manager) save() {
 	b, err := json.Marshal(m.position())
 	if err == nil {
 		var f vfs.File
-		if f, err = m.FS.Create(m.File + ".tmp"); err == nil {
+		if f, err = m.cfg.FS.Create(m.cfg.File + ".tmp"); err == nil {
 			_, err = f.WriteAt(b, 0)
-			err = vfs.Replace(m.FS, f, m.File, err)
+			err = vfs.Replace(m.cfg.FS, f, m.cfg.File, err)
 		}
 	}
 	if err != nil {
-		m.Logger.Warn("cannot save the scrub position", zap.String("file", m.File), zap.Error(err))
+		m.cfg.Logger.Warn("cannot save the scrub position", zap.String("file", m.cfg.File), zap.Error(err))
 	}
 }
 

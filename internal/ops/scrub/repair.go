@@ -28,20 +28,20 @@ func (m *Manager) repair(ctx context.Context, f file) (how string) {
 	if at.hasRepaired(Damage{File: f.name, Repair: notNeeded}) {
 		return notNeeded
 	}
-	err := at.Repairs.Check(m.Clock.Now())
+	err := at.Repairs.Check(m.cfg.Clock.Now())
 	if err == nil {
 		err = m.replace(ctx, f)
 	}
-	applied := m.Applied()
+	applied := m.cfg.Applied()
 	if err == nil {
-		err = m.TakeCheckpoint(ctx)
+		err = m.cfg.TakeCheckpoint(ctx)
 	}
 	if ctx.Err() != nil {
 		return ""
 	}
 	switch {
 	case err != nil:
-		m.Logger.Error("cannot repair a damaged file", zap.String("file", f.name), zap.Error(err))
+		m.cfg.Logger.Error("cannot repair a damaged file", zap.String("file", f.name), zap.Error(err))
 	case f.kind != RaftLog:
 		how = "written again"
 	case m.isOld(f.name, applied):
@@ -55,13 +55,13 @@ func (m *Manager) replace(ctx context.Context, f file) error {
 	case Checkpoint:
 		return nil
 	case Keyring:
-		return m.Ring.Rewrite()
+		return m.cfg.Ring.Rewrite()
 	case RaftLog:
 		return m.leave(ctx, f.name)
 	}
-	err := m.Log().Rewrite(ctx, f.name, m.Limiter(rewriteBytesPerS))
+	err := m.cfg.Log().Rewrite(ctx, f.name, m.cfg.Limiter(rewriteBytesPerS))
 	if err == nil {
-		m.Records.forget(f.name)
+		m.cfg.Records.forget(f.name)
 	}
 	return err
 }
@@ -72,11 +72,11 @@ const rewriteBytesPerS = 64 << 20
 // leave switches the raft log to a new file, unless it has already moved past the named one, and waits
 // up to a minute for an entry in a later file to be applied.
 func (m *Manager) leave(ctx context.Context, name string) error {
-	if m.isOld(name, m.Applied()) {
+	if m.isOld(name, m.cfg.Applied()) {
 		return nil
 	}
-	m.WAL.Leave()
-	t := m.Clock.NewTicker(time.Second)
+	m.cfg.WAL.Leave()
+	t := m.cfg.Clock.NewTicker(time.Second)
 	defer t.Stop()
 	for range 60 {
 		select {
@@ -84,7 +84,7 @@ func (m *Manager) leave(ctx context.Context, name string) error {
 		case <-ctx.Done():
 			return nil
 		}
-		if m.isOld(name, m.Applied()) {
+		if m.isOld(name, m.cfg.Applied()) {
 			return nil
 		}
 	}
@@ -95,22 +95,22 @@ var errIdle = errors.New("the file is still needed at startup, until the next wr
 
 // isOld reports whether startup from a checkpoint at the applied index would skip the named raft log file.
 func (m *Manager) isOld(name string, applied base.Index) bool {
-	infos, err := wal.Segments(m.FS, m.RaftLog)
-	next := 1 + slices.IndexFunc(infos, func(i wal.SegmentInfo) bool { return path.Join(m.RaftLog, i.Name) == name })
+	infos, err := wal.Segments(m.cfg.FS, m.cfg.RaftLog)
+	next := 1 + slices.IndexFunc(infos, func(i wal.SegmentInfo) bool { return path.Join(m.cfg.RaftLog, i.Name) == name })
 	return err == nil && next < len(infos) && infos[next].First <= applied
 }
 
 // repairRead repairs the segments in which reads have found damage.
 func (m *Manager) repairRead(ctx context.Context) {
-	if m.Records == nil {
+	if m.cfg.Records == nil {
 		return
 	}
-	for _, d := range m.Records.take() {
-		if !slices.Contains(m.Log().Sealed(), d.File) {
-			if err := m.Seal(ctx); err != nil {
-				m.Logger.Warn("cannot seal a damaged segment", zap.String("file", d.File), zap.Error(err))
+	for _, d := range m.cfg.Records.take() {
+		if !slices.Contains(m.cfg.Log().Sealed(), d.File) {
+			if err := m.cfg.Seal(ctx); err != nil {
+				m.cfg.Logger.Warn("cannot seal a damaged segment", zap.String("file", d.File), zap.Error(err))
 			}
-			if !slices.Contains(m.Log().Sealed(), d.File) {
+			if !slices.Contains(m.cfg.Log().Sealed(), d.File) {
 				continue // only an old view has it
 			}
 		}

@@ -37,7 +37,7 @@ type Member interface {
 }
 
 // Compactor compacts automatically.
-type Compactor struct{ Config }
+type Compactor struct{ cfg Config }
 
 // New returns a Compactor. It starts no goroutines.
 func New(cfg Config) *Compactor { return &Compactor{cfg} }
@@ -45,18 +45,18 @@ func New(cfg Config) *Compactor { return &Compactor{cfg} }
 // Run compacts until the member stops. It returns at once when the policy keeps all
 // history.
 func (c *Compactor) Run() {
-	s := c.Policy.schedule(c.Clock.Now())
+	s := c.cfg.Policy.schedule(c.cfg.Clock.Now())
 	if s == nil {
 		return
 	}
-	s.due(c.Clock.Now(), c.revision()) // the first sample; the others follow at each tick
-	t := c.Clock.NewTicker(s.tick())
+	s.due(c.cfg.Clock.Now(), c.revision()) // the first sample; the others follow at each tick
+	t := c.cfg.Clock.NewTicker(s.tick())
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C():
 			c.compact(s)
-		case <-c.Life.Done():
+		case <-c.cfg.Life.Done():
 			return
 		}
 	}
@@ -64,33 +64,34 @@ func (c *Compactor) Run() {
 
 // compact runs a compaction if one is due and this member is the leader.
 func (c *Compactor) compact(s schedule) {
-	start := c.Clock.Now()
+	start := c.cfg.Clock.Now()
 	to, due := s.due(start, c.revision())
-	term := c.Leader.Term()
+	term := c.cfg.Leader.Term()
 	if !due || term == 0 {
 		return
 	}
 	fields := []zap.Field{zap.Int64("revision", to)}
-	if c.Policy.Period > 0 {
-		fields = append(fields, zap.Duration("compact-period", c.Policy.Period))
+	if c.cfg.Policy.Period > 0 {
+		fields = append(fields, zap.Duration("compact-period", c.cfg.Policy.Period))
 	} else {
-		fields = append(fields, zap.Int64("revision-compaction-retention", c.Policy.Revisions))
+		fields = append(fields, zap.Int64("revision-compaction-retention", c.cfg.Policy.Revisions))
 	}
-	c.Logger.Info("starting auto "+s.name()+" compaction", fields...)
-	_, err := c.Member.ProposeAsLeader(c.Life.Context(), term, wire.KindCompaction, &pb.CompactionRequest{Revision: to})
+	c.cfg.Logger.Info("starting auto "+s.name()+" compaction", fields...)
+	req := &pb.CompactionRequest{Revision: to}
+	_, err := c.cfg.Member.ProposeAsLeader(c.cfg.Life.Context(), term, wire.KindCompaction, req)
 	if err != nil && !errors.Is(err, errs.ErrCompacted) {
-		c.Logger.Warn(
+		c.cfg.Logger.Warn(
 			"failed auto "+s.name()+" compaction",
 			append(fields, zap.Duration("retry-interval", s.tick()), zap.Error(err))...)
 		return
 	}
-	now := c.Clock.Now()
-	c.Logger.Info("completed auto "+s.name()+" compaction", append(fields, zap.Duration("took", now.Sub(start)))...)
+	now := c.cfg.Clock.Now()
+	c.cfg.Logger.Info("completed auto "+s.name()+" compaction", append(fields, zap.Duration("took", now.Sub(start)))...)
 	s.compacted(now, to)
 }
 
 func (c *Compactor) revision() int64 {
-	v := c.KV.View()
+	v := c.cfg.KV.View()
 	defer v.Release()
 	return v.Revision()
 }

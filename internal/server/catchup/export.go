@@ -36,7 +36,7 @@ const (
 // Computing the file's layout requires a pass over all records before the client receives a byte, so only one
 // layout is computed at a time and other calls wait their turn. No call ever waits for another call's client.
 func (m *Manager) Export(ctx context.Context, send func(*pb.SnapshotResponse) error) error {
-	start := m.Clock.Now()
+	start := m.cfg.Clock.Now()
 	select {
 	case m.layouts <- struct{}{}:
 	case <-ctx.Done():
@@ -44,19 +44,19 @@ func (m *Manager) Export(ctx context.Context, send func(*pb.SnapshotResponse) er
 	}
 	planned := sync.OnceFunc(func() { <-m.layouts })
 	defer planned()
-	st, release, err := m.Member.Capture(ctx)
+	st, release, err := m.cfg.Member.Capture(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
-	version := m.Member.StorageVersion()
+	version := m.cfg.Member.StorageVersion()
 	fields := []zap.Field{zap.String("storage-version", version)}
 	out := &chunks{send: send, version: version, digest: sha256.New(), buf: make([]byte, 0, exportChunk)}
 	o := transfer.DBOptions{StorageVersion: version, Planned: func(bytes int64) {
 		planned()
 		out.left = bytes
 		fields = append(fields, zap.Int64("total-bytes", bytes), zap.String("size", humanize.Bytes(uint64(bytes))))
-		m.Logger.Info("sending database snapshot to client", fields...)
+		m.cfg.Logger.Info("sending database snapshot to client", fields...)
 	}}
 	if err := m.writePaced(ctx, out, o, st, clientWeight); err != nil {
 		return err
@@ -64,9 +64,9 @@ func (m *Manager) Export(ctx context.Context, send func(*pb.SnapshotResponse) er
 	if err := out.finish(); err != nil {
 		return err
 	}
-	took := m.Clock.Now().Sub(start)
-	m.Metrics.SnapshotTook(took)
-	m.Logger.Info("successfully sent database snapshot to client", append(fields, zap.Duration("took", took))...)
+	took := m.cfg.Clock.Now().Sub(start)
+	m.cfg.Metrics.SnapshotTook(took)
+	m.cfg.Logger.Info("successfully sent database snapshot to client", append(fields, zap.Duration("took", took))...)
 	return nil
 }
 

@@ -14,21 +14,21 @@ import (
 // deletes the old files, which is harmless only if the snapshot contains every write in those files. That is not
 // the case if, for example, the other members lost their disks and bootstrapped the cluster again.
 func (m *Manager) checkHistory(received *mvcc.Store) error {
-	own, theirs := m.Machine.KV.View(), received.View()
+	own, theirs := m.cfg.Machine.KV.View(), received.View()
 	defer own.Release()
 	defer theirs.Release()
 	err := theirs.CheckContinues(own)
 	if !errors.As(err, new(*mvcc.HistoryError)) {
 		return err
 	}
-	m.Logger.Error(
+	m.cfg.Logger.Error(
 		"rejected a snapshot that would replace different data; this member may have the only copy of it",
 		zap.Error(err),
 		zap.String("hint", "the leader's data may be the wrong one: compare the other members with "+
 			"etcdctl endpoint hashkv --cluster, and copy this member's data directory, before you replace any member"),
 	)
-	if m.Diverged != nil {
-		m.Diverged()
+	if m.cfg.Diverged != nil {
+		m.cfg.Diverged()
 	}
 	return fmt.Errorf("%w: %w", errs.ErrOtherHistory, err)
 }

@@ -33,17 +33,17 @@ func (m *Manager) HoldsLog(below base.Index) bool {
 		return false
 	}
 	matches := map[base.MemberID]base.Index{}
-	if p, leads := m.Replica.Progress(m.Life.Context()); leads {
+	if p, leads := m.cfg.Replica.Progress(m.cfg.Life.Context()); leads {
 		for id, member := range p.Members {
 			matches[id] = member.Match
 		}
 	}
-	if !m.recipients.needLog(m.Clock.Now(), below, matches) {
+	if !m.recipients.needLog(m.cfg.Clock.Now(), below, matches) {
 		return false
 	}
-	free, err := m.FS.FreeBytes(m.SnapDir)
+	free, err := m.cfg.FS.FreeBytes(m.cfg.SnapDir)
 	if err == nil && free < holdFree {
-		m.Logger.Warn(
+		m.cfg.Logger.Warn(
 			"the disk is nearly full; releasing the log although members that are being sent a snapshot may need another one",
 			zap.Int64("free-bytes", free),
 		)

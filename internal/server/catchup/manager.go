@@ -88,7 +88,7 @@ type Metrics interface {
 
 // Manager sends and receives snapshots. It is safe for concurrent use.
 type Manager struct {
-	Config
+	cfg Config
 
 	pace       pacer
 	recipients recipients
@@ -106,7 +106,7 @@ func New(cfg Config) *Manager {
 		cfg.Transfer.StateDir = path.Dir(cfg.SnapDir)
 	}
 	return &Manager{
-		Config: cfg, recipients: newRecipients(),
+		cfg: cfg, recipients: newRecipients(),
 		sends: make(chan struct{}, sendsAtOnce), receives: make(chan struct{}, 1), layouts: make(chan struct{}, 1),
 	}
 }

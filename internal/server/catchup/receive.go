@@ -50,27 +50,27 @@ func (m *Manager) Receive(ctx context.Context, msg *pb.Message, format string, b
 		defer func() { <-m.receives }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
-	case <-m.Life.Done():
+	case <-m.cfg.Life.Done():
 		return errs.ErrStopped
 	}
 	at := positionOf(msg.GetSnapshot())
-	if at.Index <= m.Member.Applied() {
+	if at.Index <= m.cfg.Member.Applied() {
 		_, err := io.Copy(io.Discard, body) // raft will ignore this snapshot
 		return err
 	}
 	err := m.store(ctx, msg, format, body)
 	if err != nil {
-		m.Replica.SnapshotNotReceived(at.Index)
+		m.cfg.Replica.SnapshotNotReceived(at.Index)
 	}
-	if errors.Is(err, vfs.ErrNoSpace) && m.FreeSpace != nil {
-		m.FreeSpace()
+	if errors.Is(err, vfs.ErrNoSpace) && m.cfg.FreeSpace != nil {
+		m.cfg.FreeSpace()
 	}
 	return err
 }
 
 // store receives a snapshot and keeps it until raft accepts or ignores it.
 func (m *Manager) store(ctx context.Context, msg *pb.Message, format string, body io.Reader) error {
-	in, err := transfer.Receive(ctx, m.Transfer, msg, format, body)
+	in, err := transfer.Receive(ctx, m.cfg.Transfer, msg, format, body)
 	if err != nil {
 		return err
 	}
@@ -89,8 +89,8 @@ func (m *Manager) store(ctx context.Context, msg *pb.Message, format string, bod
 func (m *Manager) prepare(r *Received) (err error) {
 	// Restoring into scratch stores detects problems now rather than during the installation.
 	s := state.Machine{
-		Leases:  m.Machine.Leases.Like(),
-		Members: m.Machine.Members.Like(),
+		Leases:  m.cfg.Machine.Leases.Like(),
+		Members: m.cfg.Machine.Members.Like(),
 		Alarms:  alarm.NewStore(),
 		Auth:    auth.NewStore(),
 	}
@@ -100,13 +100,13 @@ func (m *Manager) prepare(r *Received) (err error) {
 	if err := s.Generation.Restore(r.Incoming.Checkpoint); err != nil {
 		return err
 	}
-	if theirs, ours := s.Generation.Lineage(), m.Machine.Generation.Lineage(); theirs.Conflicts(ours) {
+	if theirs, ours := s.Generation.Lineage(), m.cfg.Machine.Generation.Lineage(); theirs.Conflicts(ours) {
 		return fmt.Errorf("the snapshot belongs to generation %s, but this member to generation %s", theirs.ID, ours.ID)
 	}
-	if err := m.Member.CheckVersion(s.Members.Version()); err != nil {
+	if err := m.cfg.Member.CheckVersion(s.Members.Version()); err != nil {
 		return err
 	}
-	if s.KV, err = r.Incoming.Open(mvcc.Config{Logger: m.Logger, HashMaxBytes: m.HashBytes}); err != nil {
+	if s.KV, err = r.Incoming.Open(mvcc.Config{Logger: m.cfg.Logger, HashMaxBytes: m.cfg.HashBytes}); err != nil {
 		return err
 	}
 	if err := m.checkHistory(s.KV); err != nil {
@@ -136,7 +136,7 @@ func (m *Manager) Ignore(s *pb.Snapshot) {
 }
 
 func (m *Manager) discardLater(r *Received) {
-	if !m.Life.Go("discard state", func() { m.Discard(r) }) {
+	if !m.cfg.Life.Go("discard state", func() { m.Discard(r) }) {
 		m.pending.add(r) // the snapshot is deleted when the manager is closed
 	}
 }
@@ -144,7 +144,7 @@ func (m *Manager) discardLater(r *Received) {
 // Discard deletes a snapshot that was not committed.
 func (m *Manager) Discard(r *Received) {
 	if err := r.Incoming.Discard(); err != nil {
-		m.Logger.Warn("failed to remove an unneeded snapshot; will retry at the next startup",
+		m.cfg.Logger.Warn("failed to remove an unneeded snapshot; will retry at the next startup",
 			zap.String("directory", r.Incoming.Dir), zap.Error(err))
 	}
 }

@@ -68,7 +68,7 @@ func TestSendAndReceive(t *testing.T) {
 
 	send(true)
 	to.Ignore(snapshotAt(20, 1))
-	to.Life.Stop() // also waits for its background work
+	to.cfg.Life.Stop() // also waits for its background work
 	if got := to.logs(); len(got) != 1 {
 		t.Errorf("logs after an ignored snapshot = %q, want only 1", got)
 	}
@@ -91,7 +91,7 @@ func TestReceiveRejected(t *testing.T) {
 	if got := f.logs(); len(got) != 1 {
 		t.Errorf("logs after the rejected snapshots = %q, want only 1", got)
 	}
-	f.Life.Stop()
+	f.cfg.Life.Stop()
 	f.receives <- struct{}{} // another snapshot is being received
 	if err := receive(1000, transfer.FormatRecords, ""); !errors.Is(err, errs.ErrStopped) {
 		t.Errorf("receive after shutdown: got error %v, want %v", err, errs.ErrStopped)

@@ -20,11 +20,11 @@ func TestFailedTransfersBackOff(t *testing.T) {
 		f := newFixture(t)
 		f.applied = 5
 		send := func(ok bool) time.Duration {
-			start := f.Clock.Now()
+			start := f.cfg.Clock.Now()
 			f.Send(&pb.Message{To: proto.Uint64(2), Snapshot: snapshotAt(5, 1)})
 			f.awaitSent(outcome{2, ok})
 			synctest.Wait()
-			return f.Clock.Now().Sub(start)
+			return f.cfg.Clock.Now().Sub(start)
 		}
 		for i, ms := range []time.Duration{0, 250, 500, 1000, 2000, 4000, 8000, 8000} {
 			if got, want := send(false), ms*time.Millisecond; got != want {
@@ -57,7 +57,7 @@ func TestDamagedStateIsReported(t *testing.T) {
 func TestSnapshotThatDoesNotFitIsReported(t *testing.T) {
 	f := newFixture(t)
 	freed := false
-	f.FreeSpace = func() { freed = true }
+	f.cfg.FreeSpace = func() { freed = true }
 	f.disk.SetQuota(f.disk.UsedBytes())
 	err := f.Receive(t.Context(), &pb.Message{Snapshot: snapshotAt(5, 1)}, transfer.FormatRecords, strings.NewReader(""))
 	if !errors.Is(err, vfs.ErrNoSpace) || f.missed.Load() != 5 || !freed {

@@ -25,56 +25,56 @@ const sendsAtOnce = 2
 // raft.
 func (m *Manager) Send(msg *pb.Message) {
 	to := base.MemberID(msg.GetTo())
-	delay, ok := m.retries.begin(to, m.Clock.Now())
-	if ok && m.Life.Go("send state", func() { m.sendAfter(delay, msg, to) }) {
+	delay, ok := m.retries.begin(to, m.cfg.Clock.Now())
+	if ok && m.cfg.Life.Go("send state", func() { m.sendAfter(delay, msg, to) }) {
 		return
 	}
-	m.Replica.SnapshotSent(to, false)
+	m.cfg.Replica.SnapshotSent(to, false)
 }
 
 func (m *Manager) sendAfter(delay time.Duration, msg *pb.Message, to base.MemberID) {
-	if delay > 0 && !m.Life.Sleep(m.Life.Context(), delay) {
+	if delay > 0 && !m.cfg.Life.Sleep(m.cfg.Life.Context(), delay) {
 		return
 	}
-	start := m.Clock.Now()
+	start := m.cfg.Clock.Now()
 	sent := false
 	if m.recipients.begin(to) {
 		sent = m.send(msg, to)
-		m.recipients.end(to, sent, m.Clock.Now())
+		m.recipients.end(to, sent, m.cfg.Clock.Now())
 	} else {
-		m.Replica.SnapshotSent(to, false)
+		m.cfg.Replica.SnapshotSent(to, false)
 	}
-	m.retries.end(to, sent, start, m.Clock.Now())
+	m.retries.end(to, sent, start, m.cfg.Clock.Now())
 }
 
 func (m *Manager) send(msg *pb.Message, to base.MemberID) (ok bool) {
 	select {
 	case m.sends <- struct{}{}:
 		defer func() { <-m.sends }()
-	case <-m.Life.Done():
+	case <-m.cfg.Life.Done():
 		return false
 	}
-	ctx, format := m.Life.Context(), m.Peers.SnapshotFormat(to)
+	ctx, format := m.cfg.Life.Context(), m.cfg.Peers.SnapshotFormat(to)
 	st, release, err := m.captureForMember(ctx)
 	if err == nil {
 		defer release()
 		msg, err = describe(msg, st, format)
 	}
 	if err != nil {
-		if !m.Life.Stopping() {
-			m.Logger.Error("failed to send a snapshot", zap.Stringer("to", to), zap.Error(err))
+		if !m.cfg.Life.Stopping() {
+			m.cfg.Logger.Error("failed to send a snapshot", zap.Stringer("to", to), zap.Error(err))
 		}
-		m.Replica.SnapshotSent(to, false)
+		m.cfg.Replica.SnapshotSent(to, false)
 		return false
 	}
 	// Keep pacing until the response arrives, because the receiver's last syncs may hit a device that we share.
 	defer m.startPacing()()
-	err = m.Peers.SendSnapshot(ctx, msg, format, func(w io.Writer) error { return m.write(ctx, w, format, st) })
+	err = m.cfg.Peers.SendSnapshot(ctx, msg, format, func(w io.Writer) error { return m.write(ctx, w, format, st) })
 	if _, damaged := errors.AsType[*revlog.CorruptError](err); damaged {
-		m.Replica.CannotSendSnapshot(to)
+		m.cfg.Replica.CannotSendSnapshot(to)
 	}
 	if errors.Is(err, errs.ErrOtherHistory) {
-		m.Replica.SnapshotRejected(to)
+		m.cfg.Replica.SnapshotRejected(to)
 	}
 	return err == nil
 }
@@ -83,10 +83,10 @@ var errOutvoted = errors.New("this member sends no snapshots, because its data d
 
 // captureForMember captures the state, unless it is known to be wrong.
 func (m *Manager) captureForMember(ctx context.Context) (st *transfer.State, release func(), err error) {
-	if m.IsOutvoted != nil && m.IsOutvoted() {
+	if m.cfg.IsOutvoted != nil && m.cfg.IsOutvoted() {
 		return nil, nil, errOutvoted
 	}
-	return m.Member.Capture(ctx)
+	return m.cfg.Member.Capture(ctx)
 }
 
 // Write writes a snapshot in the records format for a member that has requested it. It first calls the begin
@@ -95,13 +95,13 @@ func (m *Manager) Write(ctx context.Context, w io.Writer, to base.MemberID, begi
 	if !m.recipients.begin(to) {
 		return fmt.Errorf("the state is being sent to %s already", to)
 	}
-	defer func() { m.recipients.end(to, err == nil, m.Clock.Now()) }()
+	defer func() { m.recipients.end(to, err == nil, m.cfg.Clock.Now()) }()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(m.Life.Context(), cancel)()
+	defer context.AfterFunc(m.cfg.Life.Context(), cancel)()
 	done := make(chan error)
 	// Shutdown waits for this goroutine, which reads the revision log.
-	if !m.Life.Go("write state", func() { done <- m.writeCaptured(ctx, w, begin) }) {
+	if !m.cfg.Life.Go("write state", func() { done <- m.writeCaptured(ctx, w, begin) }) {
 		return errs.ErrStopped
 	}
 	return <-done
@@ -157,19 +157,19 @@ func (m *Manager) write(ctx context.Context, w io.Writer, format string, st *tra
 	if format == transfer.FormatRecords {
 		return transfer.WriteRecords(ctx, w, st, m.awaitPace)
 	}
-	return transfer.WriteDB(ctx, w, transfer.DBOptions{StorageVersion: m.Member.StorageVersion()}, st, m.awaitPace)
+	return transfer.WriteDB(ctx, w, transfer.DBOptions{StorageVersion: m.cfg.Member.StorageVersion()}, st, m.awaitPace)
 }
 
 // startPacing registers a transfer with the pacer until the returned function is called.
 func (m *Manager) startPacing() (end func()) {
-	m.pace.begin(m.Clock.Now())
-	return func() { m.pace.end(m.Clock.Now()) }
+	m.pace.begin(m.cfg.Clock.Now())
+	return func() { m.pace.end(m.cfg.Clock.Now()) }
 }
 
 // awaitPace waits until the given number of bytes may be sent.
 func (m *Manager) awaitPace(bytes int) {
-	if wait := m.pace.reserve(m.Clock.Now(), bytes); wait > 0 {
-		m.Life.Sleep(m.Life.Context(), wait)
+	if wait := m.pace.reserve(m.cfg.Clock.Now(), bytes); wait > 0 {
+		m.cfg.Life.Sleep(m.cfg.Life.Context(), wait)
 	}
 }
 

@@ -56,7 +56,7 @@ func TestSendOnce(t *testing.T) {
 func TestOutvotedMemberSendsNoSnapshot(t *testing.T) {
 	f := newFixture(t)
 	f.applied, f.to = 5, newFixture(t)
-	f.IsOutvoted = func() bool { return true }
+	f.cfg.IsOutvoted = func() bool { return true }
 	to := uint64(2)
 	f.Send(&pb.Message{To: &to, Snapshot: snapshotAt(5, 1)})
 	f.awaitSent(outcome{2, false})

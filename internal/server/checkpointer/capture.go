@@ -33,25 +33,25 @@ var errReplaced = errors.New("a snapshot was installed while the checkpoint was 
 
 // replaced reports whether the captured state is no longer in use. The caller must hold mu or be on the log
 // goroutine.
-func (m *Manager) replaced(c *capture) bool { return c.log != m.Member.Log() }
+func (m *Manager) replaced(c *capture) bool { return c.log != m.cfg.Member.Log() }
 
 // capture runs on the apply goroutine.
 func (m *Manager) capture() capture {
-	start := m.Clock.Now()
-	defer func() { m.Metrics.CheckpointEncodeTook(m.Clock.Now().Sub(start)) }()
-	kv := m.Machine.KV
+	start := m.cfg.Clock.Now()
+	defer func() { m.cfg.Metrics.CheckpointEncodeTook(m.cfg.Clock.Now().Sub(start)) }()
+	kv := m.cfg.Machine.KV
 	// A new view releases files that were rewritten since the last one.
 	kv.Renew()
 	kv.Publish()
 	pos := kv.Capture()
-	c := capture{log: m.Member.Log(), conf: m.Machine.Members.ConfState(), bytes: m.since.bytes}
+	c := capture{log: m.cfg.Member.Log(), conf: m.cfg.Machine.Members.ConfState(), bytes: m.since.bytes}
 	c.manifest = c.log.Capture()
-	if c.ck, c.err = m.Member.Describe(pos, c.conf); c.err != nil {
+	if c.ck, c.err = m.cfg.Member.Describe(pos, c.conf); c.err != nil {
 		return c
 	}
 	c.ck.Log = c.manifest.AppendTo(nil)
 	// The history can be dropped at any time, so this must come after the capture of the manifest.
-	if from := m.Space.HistoryFrom(); from > 0 {
+	if from := m.cfg.Space.HistoryFrom(); from > 0 {
 		addHistory(&c.ck, from)
 	}
 	c.image, c.whole = kv.Image()
@@ -63,9 +63,9 @@ func (m *Manager) capture() capture {
 // store makes a capture durable and releases what it supersedes. A full disk is not fatal: the raft log is
 // kept and the checkpoint is retried later.
 func (m *Manager) store(c *capture, keep int) error {
-	start := m.Clock.Now()
+	start := m.cfg.Clock.Now()
 	if c.err == nil {
-		m.Logger.Info("triggering snapshot", zap.Uint64("local-member-applied-index", uint64(c.ck.Applied)))
+		m.cfg.Logger.Info("triggering snapshot", zap.Uint64("local-member-applied-index", uint64(c.ck.Applied)))
 		c.err = m.makeDurable(c)
 	}
 	if errors.Is(c.err, errReplaced) {
@@ -73,16 +73,16 @@ func (m *Manager) store(c *capture, keep int) error {
 	}
 	if c.err != nil {
 		if !errors.Is(c.err, vfs.ErrNoSpace) {
-			m.Member.Failed(c.err)
+			m.cfg.Member.Failed(c.err)
 		}
-		m.Logger.Error("failed to take a checkpoint", zap.Error(c.err))
+		m.cfg.Logger.Error("failed to take a checkpoint", zap.Error(c.err))
 		return c.err
 	}
-	err := m.Replica.OnLog(func() error {
+	err := m.cfg.Replica.OnLog(func() error {
 		if m.replaced(c) {
 			return errReplaced // the log already records the received snapshot
 		}
-		return m.WAL.SaveSnapshot(c.ck.Applied, c.ck.AppliedTerm, c.conf)
+		return m.cfg.WAL.SaveSnapshot(c.ck.Applied, c.ck.AppliedTerm, c.conf)
 	})
 	if errors.Is(err, errReplaced) {
 		return nil
@@ -90,11 +90,12 @@ func (m *Manager) store(c *capture, keep int) error {
 	if err != nil {
 		return err
 	}
-	took := m.Clock.Now().Sub(start)
-	m.Metrics.CheckpointTaken(took)
-	m.Logger.Info("saved snapshot to disk", zap.Uint64("snapshot-index", uint64(c.ck.Applied)), zap.Duration("took", took))
+	took := m.cfg.Clock.Now().Sub(start)
+	m.cfg.Metrics.CheckpointTaken(took)
+	m.cfg.Logger.Info("saved snapshot to disk",
+		zap.Uint64("snapshot-index", uint64(c.ck.Applied)), zap.Duration("took", took))
 	err = m.release(c, keep)
-	m.Space.Measure()
+	m.cfg.Space.Measure()
 	return err
 }
 
@@ -112,13 +113,13 @@ func (m *Manager) makeDurable(c *capture) error {
 	if m.replaced(c) {
 		return errReplaced
 	}
-	start := m.Clock.Now()
-	if _, err := checkpoint.Write(m.files, m.Dir, &c.ck); err != nil {
+	start := m.cfg.Clock.Now()
+	if _, err := checkpoint.Write(m.files, m.cfg.Dir, &c.ck); err != nil {
 		return err
 	}
 	c.log.Keep(c.manifest)
 	m.pending.Store(false)
-	m.Metrics.CheckpointSyncTook(m.Clock.Now().Sub(start))
+	m.cfg.Metrics.CheckpointSyncTook(m.cfg.Clock.Now().Sub(start))
 	m.size = sizeOf(&c.ck)
 	if n := len(m.kept); n > 0 && m.kept[n-1].Applied == c.ck.Applied {
 		m.kept = m.kept[:n-1] // same file, written anew
@@ -139,12 +140,12 @@ func sizeOf(ck *checkpoint.Checkpoint) int64 {
 // markLog records how far the raft log has been applied. After a snapshot is installed, there is no mark until
 // the next entry is applied.
 func (m *Manager) markLog(sync bool) error {
-	mark, ok := m.WAL.Mark(m.Member.Applied())
+	mark, ok := m.cfg.WAL.Mark(m.cfg.Member.Applied())
 	if !ok {
 		return nil
 	}
-	mark.Generation = m.Machine.Generation.Lineage().ID
-	err := wal.WriteMark(m.FS, path.Join(m.Dir, wal.MarkName), mark, sync)
+	mark.Generation = m.cfg.Machine.Generation.Lineage().ID
+	err := wal.WriteMark(m.cfg.FS, path.Join(m.cfg.Dir, wal.MarkName), mark, sync)
 	if errors.Is(err, vfs.ErrNoSpace) {
 		return nil // the previous mark is still valid
 	}
@@ -155,9 +156,9 @@ func (m *Manager) markLog(sync bool) error {
 // lost entries that this member acknowledged, because the member must not vote without those entries. It must be
 // called after all goroutines have ended.
 func (m *Manager) Fence(had base.Index) {
-	mark := wal.Mark{Index: had, Generation: m.Machine.Generation.Lineage().ID}
-	if err := wal.WriteMark(m.FS, path.Join(m.Dir, wal.MarkName), mark, true); err != nil {
-		m.Logger.Warn("the next startup may not immediately notice that the raft log has lost entries", zap.Error(err))
+	mark := wal.Mark{Index: had, Generation: m.cfg.Machine.Generation.Lineage().ID}
+	if err := wal.WriteMark(m.cfg.FS, path.Join(m.cfg.Dir, wal.MarkName), mark, true); err != nil {
+		m.cfg.Logger.Warn("the next startup may not immediately notice that the raft log has lost entries", zap.Error(err))
 	}
 }
 
@@ -172,9 +173,9 @@ func (m *Manager) reserve() error {
 // reserveLocked allows for the next checkpoint to be larger than the last. On a nearly full disk it settles
 // for the same size.
 func (m *Manager) reserveLocked() error {
-	err := checkpoint.Reserve(m.files, m.Dir, 1<<20+2*m.size)
+	err := checkpoint.Reserve(m.files, m.cfg.Dir, 1<<20+2*m.size)
 	if errors.Is(err, vfs.ErrNoSpace) {
-		err = checkpoint.Reserve(m.files, m.Dir, 16<<10+m.size)
+		err = checkpoint.Reserve(m.files, m.cfg.Dir, 16<<10+m.size)
 	}
 	if errors.Is(err, vfs.ErrNoSpace) {
 		return nil // there may be space by the time the checkpoint is written
@@ -191,9 +192,9 @@ func (m *Manager) release(c *capture, keep int) error {
 	if err != nil || newest == 0 {
 		return err
 	}
-	catchUp := base.Index(m.CatchUpEntries)
-	if m.Space.OK() == nil {
-		if newest > catchUp && m.HoldsLog(min(oldest, newest-catchUp)) {
+	catchUp := base.Index(m.cfg.CatchUpEntries)
+	if m.cfg.Space.OK() == nil {
+		if newest > catchUp && m.cfg.HoldsLog(min(oldest, newest-catchUp)) {
 			return nil // the next checkpoint tries again
 		}
 		return m.releaseLog(oldest, newest, catchUp)
@@ -202,20 +203,20 @@ func (m *Manager) release(c *capture, keep int) error {
 	if err := m.releaseLog(oldest, newest, 0); err != nil {
 		return err
 	}
-	if err := m.WAL.PurgeReleased(); err != nil {
+	if err := m.cfg.WAL.PurgeReleased(); err != nil {
 		return err
 	}
-	m.WAL.AwaitSpace()
+	m.cfg.WAL.AwaitSpace()
 	// At startup the revision log may have taken the space for the raft log's next file. Without that file not
 	// even a delete can be written.
-	if free, ahead := m.WAL.FreeSpace(); !ahead && free < minLogSpace {
-		if err := m.Member.Log().GiveUpSpare(m.WAL.RetrySpare); err != nil {
+	if free, ahead := m.cfg.WAL.FreeSpace(); !ahead && free < minLogSpace {
+		if err := m.cfg.Member.Log().GiveUpSpare(m.cfg.WAL.RetrySpare); err != nil {
 			return err
 		}
 	}
-	m.Member.Log().MakeSpares()
-	if m.Space.OK() != nil {
-		m.Logger.Warn("the disk is full, and nothing is left that could be given back")
+	m.cfg.Member.Log().MakeSpares()
+	if m.cfg.Space.OK() != nil {
+		m.cfg.Logger.Warn("the disk is full, and nothing is left that could be given back")
 	}
 	return nil
 }
@@ -245,7 +246,7 @@ func (m *Manager) purge(c *capture, keep int) ([]Kept, error) {
 	if m.replaced(c) {
 		return nil, nil
 	}
-	if err := checkpoint.Purge(m.FS, m.Dir, keep); err != nil {
+	if err := checkpoint.Purge(m.cfg.FS, m.cfg.Dir, keep); err != nil {
 		return nil, err
 	}
 	if n := len(m.kept); n > keep {
@@ -261,14 +262,14 @@ func (m *Manager) releaseLog(oldest, newest, catchUp base.Index) error {
 	if newest > catchUp {
 		first = min(oldest, newest-catchUp)
 	}
-	if outdated := m.WAL.Outdated(); outdated <= oldest+1 {
+	if outdated := m.cfg.WAL.Outdated(); outdated <= oldest+1 {
 		first = max(first, outdated)
 	}
 	if first == 0 {
 		return nil
 	}
-	if err := m.Replica.Compact(first); err != nil {
+	if err := m.cfg.Replica.Compact(first); err != nil {
 		return err
 	}
-	return m.WAL.ReleaseTo(first)
+	return m.cfg.WAL.ReleaseTo(first)
 }

@@ -56,38 +56,38 @@ type writtenIndex struct {
 const bytesPerRecord = 100
 
 func (m *Manager) recoveredIndex() index {
-	i := index{origin: m.Member.Log().Origin()}
-	if file, lag := m.Machine.KV.LoadedIndex(); file.Revision > 0 {
+	i := index{origin: m.cfg.Member.Log().Origin()}
+	if file, lag := m.cfg.Machine.KV.LoadedIndex(); file.Revision > 0 {
 		i.bytes, i.compacted = lag*bytesPerRecord, file.CompactRev
-		if info, err := m.FS.Stat(m.indexFile()); err == nil {
+		if info, err := m.cfg.FS.Stat(m.indexFile()); err == nil {
 			i.size = info.Size
 		}
 	}
 	return i
 }
 
-func (m *Manager) indexFile() string { return path.Join(m.Dir, mvcc.IndexFileName) }
+func (m *Manager) indexFile() string { return path.Join(m.cfg.Dir, mvcc.IndexFileName) }
 
 // indexDue reports whether an index file should be written now, given the bytes of raft log since the last
 // checkpoint. No file is due during a compaction.
 func (m *Manager) indexDue(bytes int64, now time.Time) bool {
 	i := &m.index
 	switch {
-	case now.Before(i.next), m.Compactor.UnderWay(), m.Space.OK() != nil:
+	case now.Before(i.next), m.cfg.Compactor.UnderWay(), m.cfg.Space.OK() != nil:
 		return false
 	case i.settled != nil && i.settled.size == 0: // the last write failed
 		return true
 	case i.size == 0:
 		// The threshold applies only to the first index file. A store that has since shrunk below the threshold
 		// still replaces its file.
-		return m.Member.Log().Stats().Records >= m.IndexRecords
-	case i.origin != m.Member.Log().Origin():
+		return m.cfg.Member.Log().Stats().Records >= m.cfg.IndexRecords
+	case i.origin != m.cfg.Member.Log().Origin():
 		return true
 	}
 	if !m.pace.quiet && now.Before(i.next.Add(atPace(i.size, indexPerSecond)-atPace(i.size, indexPerSecondQuiet))) {
 		return false
 	}
-	return m.Compactor.Finished() != i.compacted || i.bytes+bytes >= max(m.IndexBytes, i.size/2)
+	return m.cfg.Compactor.Finished() != i.compacted || i.bytes+bytes >= max(m.cfg.IndexBytes, i.size/2)
 }
 
 // atPace returns how long it takes to write the given number of bytes at the given rate.
@@ -97,10 +97,10 @@ func atPace(bytes, perSecond int64) time.Duration {
 
 // offerIndex hands the index of a durable checkpoint to RunIndex, if another file is due.
 func (m *Manager) offerIndex(c *capture) {
-	i, now := &m.index, m.Clock.Now()
+	i, now := &m.index, m.cfg.Clock.Now()
 	i.bytes += c.bytes
 	if err := m.dropOutdated(); err != nil {
-		m.Logger.Warn("failed to delete files whose encryption is outdated", zap.Error(err))
+		m.cfg.Logger.Warn("failed to delete files whose encryption is outdated", zap.Error(err))
 	}
 	if !m.indexDue(0, now) || !c.whole { // the image is not valid if a compaction has ended since
 		return
@@ -116,19 +116,19 @@ func (m *Manager) offerIndex(c *capture) {
 // dropOutdated deletes the index file and the copies of damaged checkpoints if their encryption is outdated.
 // Otherwise they would remain until the next index file is due, or forever.
 func (m *Manager) dropOutdated() error {
-	if m.Keys == nil {
+	if m.cfg.Keys == nil {
 		return nil
 	}
-	names, err := m.FS.List(m.Dir)
+	names, err := m.cfg.FS.List(m.cfg.Dir)
 	for _, name := range names {
 		if name != mvcc.IndexFileName && !strings.HasSuffix(name, ".broken") {
 			continue
 		}
-		number, _, rerr := encryption.ReadKeyring(m.FS, path.Join(m.Dir, name))
-		if rerr != nil || !m.Keys.Outdated(number) { // a damaged file does not count as plaintext
+		number, _, rerr := encryption.ReadKeyring(m.cfg.FS, path.Join(m.cfg.Dir, name))
+		if rerr != nil || !m.cfg.Keys.Outdated(number) { // a damaged file does not count as plaintext
 			continue
 		}
-		err = errors.Join(err, m.FS.RemoveAll(path.Join(m.Dir, name)))
+		err = errors.Join(err, m.cfg.FS.RemoveAll(path.Join(m.cfg.Dir, name)))
 		if name == mvcc.IndexFileName {
 			m.index.size = 0
 		}
@@ -150,14 +150,14 @@ func (m *Manager) RunIndex() {
 		select {
 		case im := <-m.images:
 			m.writeIndex(im)
-		case <-m.Life.Done():
+		case <-m.cfg.Life.Done():
 			return
 		}
 	}
 }
 
 func (m *Manager) writeIndex(im mvcc.Image) {
-	start := m.Clock.Now()
+	start := m.cfg.Clock.Now()
 	owed := 0
 	size, err := im.Write(m.files, m.indexFile(), func(n int) error {
 		owed += n
@@ -166,20 +166,20 @@ func (m *Manager) writeIndex(im mvcc.Image) {
 		}
 		pause := atPace(int64(owed), indexPace)
 		owed = 0
-		if !m.Life.Sleep(m.Life.Context(), pause) {
+		if !m.cfg.Life.Sleep(m.cfg.Life.Context(), pause) {
 			return errs.ErrStopped
 		}
 		return nil
 	})
-	now := m.Clock.Now()
+	now := m.cfg.Clock.Now()
 	switch {
 	case errors.Is(err, errs.ErrStopped):
 	case err != nil:
-		m.Logger.Warn("failed to write the index file; the next startup will rebuild the index from the revision log",
+		m.cfg.Logger.Warn("failed to write the index file; the next startup will rebuild the index from the revision log",
 			zap.Error(err))
 		m.written.Store(&writtenIndex{at: now.Add(indexRetry)})
 	default:
-		m.Logger.Info(
+		m.cfg.Logger.Info(
 			"wrote the index file",
 			zap.Int64("revision", im.Revision()),
 			zap.Int64("bytes", size),

@@ -6,20 +6,20 @@ import "testing"
 // existing index file.
 func TestIndexOfShrunkenStore(t *testing.T) {
 	f := newFixture(t)
-	f.IndexRecords, f.IndexBytes = 1000, 1<<30
-	if f.indexDue(0, f.Clock.Now()) {
+	f.cfg.IndexRecords, f.cfg.IndexBytes = 1000, 1<<30
+	if f.indexDue(0, f.cfg.Clock.Now()) {
 		t.Error("indexDue for a small store without an index file = true, want false")
 	}
 	f.index.size, f.index.compacted = 1<<20, f.Finished() // a file from when the store was large
-	if f.indexDue(0, f.Clock.Now()) {
+	if f.indexDue(0, f.cfg.Clock.Now()) {
 		t.Error("indexDue without a change = true, want false")
 	}
-	f.Compactor = compacted{f}
-	if !f.indexDue(0, f.Clock.Now()) {
+	f.cfg.Compactor = compacted{f}
+	if !f.indexDue(0, f.cfg.Clock.Now()) {
 		t.Error("indexDue after a compaction = false, want true")
 	}
-	f.index.settle(&writtenIndex{at: f.Clock.Now()})
-	if !f.indexDue(0, f.Clock.Now()) {
+	f.index.settle(&writtenIndex{at: f.cfg.Clock.Now()})
+	if !f.indexDue(0, f.cfg.Clock.Now()) {
 		t.Error("indexDue after a failed write = false, want true")
 	}
 }

@@ -115,7 +115,7 @@ type Kept struct {
 
 // Manager takes the checkpoints of a member.
 type Manager struct {
-	Config
+	cfg   Config
 	files vfs.FS // Config.FS, encrypted with Config.Keys
 
 	requests chan struct{} // asks for a checkpoint soon
@@ -149,7 +149,7 @@ type since struct {
 // New returns a Manager for the recovered state.
 func New(cfg Config) *Manager {
 	m := &Manager{
-		Config: cfg, files: encryption.FS{FS: cfg.FS, Keys: cfg.Keys}, kept: cfg.Kept,
+		cfg: cfg, files: encryption.FS{FS: cfg.FS, Keys: cfg.Keys}, kept: cfg.Kept,
 		requests: make(chan struct{}, 1),
 		now:      make(chan request),
 		full:     make(chan struct{}, 1),
@@ -170,7 +170,7 @@ func (m *Manager) Applied(e *pb.Entry) {
 // BatchApplied is called on the apply goroutine after each batch.
 func (m *Manager) BatchApplied() {
 	m.logged.Store(m.total)
-	if m.since.entries >= m.Entries || m.since.bytes >= m.Bytes {
+	if m.since.entries >= m.cfg.Entries || m.since.bytes >= m.cfg.Bytes {
 		m.Request()
 	}
 }
@@ -189,7 +189,7 @@ func (m *Manager) MakeSpace() { lifecycle.Signal(m.full) }
 func (m *Manager) AwaitSpace(ctx context.Context, d time.Duration) {
 	m.cleared.Shut()
 	m.MakeSpace()
-	m.Life.AwaitFor(ctx, &m.cleared, d)
+	m.cfg.Life.AwaitFor(ctx, &m.cleared, d)
 }
 
 // request asks for a checkpoint.
@@ -207,7 +207,7 @@ func (m *Manager) Take(ctx context.Context, keep int) error {
 	case m.now <- request{keep: keep, done: done}:
 	case <-ctx.Done():
 		return lifecycle.ContextError(lifecycle.Cause(ctx))
-	case <-m.Life.Done():
+	case <-m.cfg.Life.Done():
 		return errs.ErrStopped
 	}
 	return <-done
@@ -215,23 +215,23 @@ func (m *Manager) Take(ctx context.Context, keep int) error {
 
 // Run takes the checkpoints. It returns when Config.Life stops.
 func (m *Manager) Run() {
-	look := m.Clock.NewTicker(paceLook)
+	look := m.cfg.Clock.NewTicker(paceLook)
 	defer look.Stop()
-	m.pace.last = m.Clock.Now()
+	m.pace.last = m.cfg.Clock.Now()
 	err := m.reserve()
 	if err == nil {
 		// A crash may have left a temporary file behind, and that file may be plaintext.
-		err = m.FS.RemoveAll(m.indexFile() + ".tmp")
+		err = m.cfg.FS.RemoveAll(m.indexFile() + ".tmp")
 	}
 	if err != nil {
-		m.Member.Failed(err)
+		m.cfg.Member.Failed(err)
 		return
 	}
 	for {
 		r := request{keep: Keep}
 		select {
 		case <-m.requests:
-			if m.Space.OK() != nil {
+			if m.cfg.Space.OK() != nil {
 				r.keep = 1
 			}
 		case r = <-m.now:
@@ -243,25 +243,25 @@ func (m *Manager) Run() {
 			r.keep, r.full = 1, true // keeping one checkpoint releases more of the log than keeping two
 		case <-m.advanced:
 			if err := m.markLog(false); err != nil {
-				m.Member.Failed(err)
+				m.cfg.Member.Failed(err)
 				return
 			}
 			continue
 		case <-look.C():
 			m.index.settle(m.written.Load())
 			if err := m.storeCommit(); err != nil {
-				m.Member.Failed(err)
+				m.cfg.Member.Failed(err)
 				return
 			}
 			if !m.dueInPause() {
 				continue
 			}
-		case <-m.Life.Done():
+		case <-m.cfg.Life.Done():
 			return
 		}
-		start := m.Clock.Now()
+		start := m.cfg.Clock.Now()
 		err := m.take(r.keep)
-		m.pace.last = m.Clock.Now()
+		m.pace.last = m.cfg.Clock.Now()
 		m.pace.took, m.pace.full = m.pace.last.Sub(start), r.full
 		if r.full { // other checkpoints do not free as much space as possible
 			m.cleared.Open()
@@ -276,12 +276,12 @@ func (m *Manager) Run() {
 // as the previous checkpoint can only help if the previous checkpoint was not taken to free space, or if files have
 // been deleted since.
 func (m *Manager) mayMakeSpace() bool {
-	return !m.pace.full || m.Member.Applied() != m.pace.applied || m.Clock.Now().Sub(m.pace.last) >= retryPause
+	return !m.pace.full || m.cfg.Member.Applied() != m.pace.applied || m.cfg.Clock.Now().Sub(m.pace.last) >= retryPause
 }
 
 func (m *Manager) take(keep int) error {
 	var c capture
-	if err := m.Member.OnApply(m.Life.Context(), func() {
+	if err := m.cfg.Member.OnApply(m.cfg.Life.Context(), func() {
 		c = m.capture()
 		m.pace.taken, m.pace.applied = m.logged.Load(), c.ck.Applied
 	}); err != nil {
@@ -306,10 +306,10 @@ func (m *Manager) Last() {
 		c.err = m.makeDurable(&c)
 	}
 	if c.err == nil {
-		c.err = checkpoint.Purge(m.FS, m.Dir, Keep)
+		c.err = checkpoint.Purge(m.cfg.FS, m.cfg.Dir, Keep)
 	}
 	if c.err != nil {
-		m.Logger.Warn("failed to take a last checkpoint; the next startup replays the raft log instead", zap.Error(c.err))
+		m.cfg.Logger.Warn("failed to take a last checkpoint; the next startup replays the raft log instead", zap.Error(c.err))
 	}
 }
 
@@ -323,11 +323,11 @@ func (m *Manager) Replace(ck *checkpoint.Checkpoint, kept Kept, install func() e
 	if err := install(); err != nil {
 		return err
 	}
-	m.Member.Log().Keep(kept.Manifest)
+	m.cfg.Member.Log().Keep(kept.Manifest)
 	m.since = since{}
 	m.kept, m.size = []Kept{kept}, sizeOf(ck)
-	if err := checkpoint.Purge(m.FS, m.Dir, 1); err != nil { // the next startup ignores leftovers
-		m.Logger.Warn("failed to remove old checkpoints", zap.Error(err))
+	if err := checkpoint.Purge(m.cfg.FS, m.cfg.Dir, 1); err != nil { // the next startup ignores leftovers
+		m.cfg.Logger.Warn("failed to remove old checkpoints", zap.Error(err))
 	}
 	return nil
 }

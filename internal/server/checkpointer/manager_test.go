@@ -131,7 +131,7 @@ func (f *fixture) Describe(pos mvcc.Position, conf *pb.ConfState) (ck checkpoint
 		ScheduledCompact: pos.Scheduled,
 	}
 	if ck.ConfState, err = proto.Marshal(conf); err == nil {
-		ck.Sections, err = f.Machine.Sections(pos.HashCache)
+		ck.Sections, err = f.cfg.Machine.Sections(pos.HashCache)
 	}
 	return ck, err
 }
@@ -196,7 +196,7 @@ func TestReplacedWhileRecorded(t *testing.T) {
 
 // rewrite turns everything written so far into dead data, and lets the revision log rewrite its segments.
 func (f *fixture) rewrite() {
-	kv := f.Machine.KV
+	kv := f.cfg.Machine.KV
 	for range 100 {
 		tx := kv.Begin()
 		must(f.t, tx.Put([]byte("k"), make([]byte, 1000), 0))
@@ -260,8 +260,8 @@ func TestNewestStaysWhole(t *testing.T) {
 					must(t, f.makeDurable(&c))
 				}
 				f.rewrite()
-				f.Machine.KV.Renew()
-				f.Machine.KV.Publish()
+				f.cfg.Machine.KV.Renew()
+				f.cfg.Machine.KV.Publish()
 				f.capture()
 				synctest.Wait() // for deletions
 				log, err := revlog.Open(
@@ -278,7 +278,7 @@ func TestNewestStaysWhole(t *testing.T) {
 // TestRaftLogHeld checks that the raft log is kept for members that are catching up, unless the disk is full.
 func TestRaftLogHeld(t *testing.T) {
 	f := newFixture(t)
-	f.CatchUpEntries = 50
+	f.cfg.CatchUpEntries = 50
 	for _, c := range []struct {
 		held  bool
 		full  error
@@ -307,10 +307,10 @@ func TestMayFreeSpace(t *testing.T) {
 		want bool
 	}{
 		{"never taken", pace{}, true},
-		{"taken for another reason", pace{applied: 5, last: f.Clock.Now()}, true},
-		{"just taken", pace{full: true, applied: 5, last: f.Clock.Now()}, false},
-		{"applied since", pace{full: true, applied: 4, last: f.Clock.Now()}, true},
-		{"a while ago", pace{full: true, applied: 5, last: f.Clock.Now().Add(-retryPause)}, true},
+		{"taken for another reason", pace{applied: 5, last: f.cfg.Clock.Now()}, true},
+		{"just taken", pace{full: true, applied: 5, last: f.cfg.Clock.Now()}, false},
+		{"applied since", pace{full: true, applied: 4, last: f.cfg.Clock.Now()}, true},
+		{"a while ago", pace{full: true, applied: 5, last: f.cfg.Clock.Now().Add(-retryPause)}, true},
 	} {
 		f.pace = c.pace
 		if f.mayMakeSpace() != c.want {
@@ -328,7 +328,7 @@ func TestAwaitSpace(t *testing.T) {
 		goOn := make(chan struct{})
 		defer close(goOn)
 		f.onLog = func() { <-goOn } // blocks each checkpoint
-		f.Life.Go("checkpointer", f.Run)
+		f.cfg.Life.Go("checkpointer", f.Run)
 		f.Request()
 		synctest.Wait()
 		waited := make(chan struct{})
@@ -355,12 +355,13 @@ func TestAwaitSpace(t *testing.T) {
 // of one of the revision log's spare files.
 func TestRaftLogGetsASpare(t *testing.T) {
 	f := newFixture(t)
-	w, err := wal.Create(wal.Options{FS: f.disk, Dir: "m/small", Clock: f.Clock, SegmentBytes: 32 << 10}, []byte("meta"))
+	small := wal.Options{FS: f.disk, Dir: "m/small", Clock: f.cfg.Clock, SegmentBytes: 32 << 10}
+	w, err := wal.Create(small, []byte("meta"))
 	must(t, err)
 	defer func() { must(t, w.Close()) }()
-	f.WAL.AwaitSpace()
+	f.cfg.WAL.AwaitSpace()
 	w.AwaitSpace()
-	f.WAL, f.full, f.applied = w, vfs.ErrNoSpace, 1
+	f.cfg.WAL, f.full, f.applied = w, vfs.ErrNoSpace, 1
 	f.disk.SetQuota(f.disk.UsedBytes() + 8<<10) // for the checkpoint
 	for index, free := uint64(1), int64(minLogSpace); free >= minLogSpace; index++ {
 		must(t, w.Append(nil, []*pb.Entry{{Index: &index, Term: proto.Uint64(1), Data: make([]byte, 500)}}, true))

@@ -49,7 +49,7 @@ func (p *pace) due(bytes int64, now time.Time) bool {
 // dueInPause reports whether a checkpoint should be taken now, either for its own sake or so that an index file can
 // be written.
 func (m *Manager) dueInPause() bool {
-	p, logged, now := &m.pace, m.logged.Load(), m.Clock.Now()
+	p, logged, now := &m.pace, m.logged.Load(), m.cfg.Clock.Now()
 	p.quiet = logged-p.seen < quietBytes
 	p.seen = logged
 	return p.due(logged-p.taken, now) || p.quiet && m.indexDue(logged-p.taken, now)
@@ -59,7 +59,7 @@ func (m *Manager) dueInPause() bool {
 // check. Otherwise the commit index is written only with the next entries, so etcd or a tool that reads a
 // stopped member's raft log would treat the last entries as uncommitted.
 func (m *Manager) storeCommit() error {
-	p, applied := &m.pace, m.Member.Applied()
+	p, applied := &m.pace, m.cfg.Member.Applied()
 	if applied != p.idleAt || applied == p.committed {
 		p.idleAt = applied
 		return nil
@@ -67,7 +67,7 @@ func (m *Manager) storeCommit() error {
 	if err := m.markLog(true); err != nil {
 		return err
 	}
-	if m.Replica.OnLog(func() error { return nil }) == nil {
+	if m.cfg.Replica.OnLog(func() error { return nil }) == nil {
 		p.committed = applied
 	}
 	return nil

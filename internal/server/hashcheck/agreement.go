@@ -27,16 +27,16 @@ const (
 // not respond, or that have a different compaction revision, count as not equal.
 func (c *Checker) CompareAt(ctx context.Context, rev int64) (Agreement, error) {
 	for try := 1; ; try++ {
-		own, _, err := c.KV.HashKV(ctx, rev)
+		own, _, err := c.cfg.KV.HashKV(ctx, rev)
 		if err != nil {
 			return Agreement{}, err
 		}
 		peers := c.ask(ctx, own.Revision)
 		behind := slices.ContainsFunc(peers, func(p peerHash) bool { return errors.Is(p.err, errs.ErrFutureRev) })
-		if behind && try < askTimes && c.Life.Sleep(ctx, askPause) {
+		if behind && try < askTimes && c.cfg.Life.Sleep(ctx, askPause) {
 			continue
 		}
-		return agreementOf(c.ID, own, peers), context.Cause(ctx)
+		return agreementOf(c.cfg.ID, own, peers), context.Cause(ctx)
 	}
 }
 

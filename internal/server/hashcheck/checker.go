@@ -80,7 +80,7 @@ type Member interface {
 
 // Checker compares this member's data with the other members'. It is safe for concurrent use.
 type Checker struct {
-	Config
+	cfg Config
 
 	outvoted chan struct{}
 	equality atomic.Pointer[Equality]
@@ -91,7 +91,7 @@ type Checker struct {
 
 // New returns a Checker. It starts no goroutines.
 func New(cfg Config) *Checker {
-	c := &Checker{Config: cfg, outvoted: make(chan struct{}, 1)}
+	c := &Checker{cfg: cfg, outvoted: make(chan struct{}, 1)}
 	c.equality.Store(&Equality{})
 	return c
 }
@@ -100,41 +100,41 @@ func New(cfg Config) *Checker {
 // if another member has different data at the same revision after the same compaction. Members that do not
 // respond are ignored.
 func (c *Checker) AtStart(ctx context.Context) error {
-	c.Logger.Info("starting initial corruption check",
-		zap.Stringer("local-member-id", c.ID), zap.Duration("timeout", c.RequestTimeout))
-	own, _, err := c.KV.HashKV(ctx, 0)
+	c.cfg.Logger.Info("starting initial corruption check",
+		zap.Stringer("local-member-id", c.cfg.ID), zap.Duration("timeout", c.cfg.RequestTimeout))
+	own, _, err := c.cfg.KV.HashKV(ctx, 0)
 	if err != nil {
-		return fmt.Errorf("%s failed to fetch hash (%w)", c.ID, err)
+		return fmt.Errorf("%s failed to fetch hash (%w)", c.cfg.ID, err)
 	}
 	different := 0
 	for _, p := range c.ask(ctx, own.Revision) {
 		fields := c.fields(own, p)
 		switch {
 		case errors.Is(p.err, errs.ErrFutureRev):
-			c.Logger.Warn("cannot fetch hash from slow remote peer", fields...)
+			c.cfg.Logger.Warn("cannot fetch hash from slow remote peer", fields...)
 		case errors.Is(p.err, errs.ErrCompacted):
-			c.Logger.Warn("cannot fetch hash from remote peer; local member is behind", fields...)
+			c.cfg.Logger.Warn("cannot fetch hash from remote peer; local member is behind", fields...)
 		case errors.Is(p.err, errs.ErrClusterIDMismatch):
-			c.Logger.Warn("cluster ID mismatch", fields...)
+			c.cfg.Logger.Warn("cluster ID mismatch", fields...)
 		case p.err != nil || p.reply.Hash == own.Hash:
 		case p.reply.CompactRevision != own.CompactRev:
-			c.Logger.Warn("found different compact revision values from remote peer", fields...)
+			c.cfg.Logger.Warn("found different compact revision values from remote peer", fields...)
 		default:
-			c.Logger.Warn("found different hash values from remote peer", fields...)
+			c.cfg.Logger.Warn("found different hash values from remote peer", fields...)
 			different++
 		}
 	}
 	if different > 0 {
-		return fmt.Errorf("%s found data inconsistency with peers", c.ID)
+		return fmt.Errorf("%s found data inconsistency with peers", c.cfg.ID)
 	}
-	c.Logger.Info("initial corruption checking passed; no corruption", zap.Stringer("local-member-id", c.ID))
+	c.cfg.Logger.Info("initial corruption checking passed; no corruption", zap.Stringer("local-member-id", c.cfg.ID))
 	return nil
 }
 
 // fields returns the log fields that describe this member and a peer.
 func (c *Checker) fields(own mvcc.KVHash, p peerHash) []zap.Field {
 	fields := []zap.Field{
-		zap.Stringer("local-member-id", c.ID), zap.Int64("local-member-revision", own.Revision),
+		zap.Stringer("local-member-id", c.cfg.ID), zap.Int64("local-member-revision", own.Revision),
 		zap.Int64("local-member-compact-revision", own.CompactRev), zap.Uint32("local-member-hash", own.Hash),
 		zap.Stringer("remote-peer-id", p.id), zap.Strings("remote-peer-endpoints", p.urls),
 	}
@@ -150,7 +150,7 @@ func (c *Checker) ask(ctx context.Context, rev int64) []peerHash {
 	others := c.others()
 	got := make(chan peerHash, len(others))
 	for _, m := range others {
-		go func() { got <- c.askMember(ctx, m, rev, c.RequestTimeout) }()
+		go func() { got <- c.askMember(ctx, m, rev, c.cfg.RequestTimeout) }()
 	}
 	all := make([]peerHash, 0, len(others))
 	for range others {
@@ -161,20 +161,20 @@ func (c *Checker) ask(ctx context.Context, rev int64) []peerHash {
 }
 
 func (c *Checker) others() []membership.Member {
-	return slices.DeleteFunc(slices.Clone(c.Members.All()), func(m membership.Member) bool { return m.ID == c.ID })
+	return slices.DeleteFunc(slices.Clone(c.cfg.Members.All()), func(m membership.Member) bool { return m.ID == c.cfg.ID })
 }
 
 // askMember tries the URLs of a member one after the other.
 func (c *Checker) askMember(ctx context.Context, m membership.Member, rev int64, timeout time.Duration) peerHash {
 	p := peerHash{id: m.ID, urls: m.PeerURLs, err: errNoURL}
 	for _, url := range m.PeerURLs {
-		ctx, cancel := c.Life.WithTimeout(ctx, timeout)
-		p.reply, p.err = c.Peers.HashKV(ctx, url, c.ClusterID, rev)
+		ctx, cancel := c.cfg.Life.WithTimeout(ctx, timeout)
+		p.reply, p.err = c.cfg.Peers.HashKV(ctx, url, c.cfg.ClusterID, rev)
 		cancel()
 		if p.err == nil {
 			return p
 		}
-		c.Logger.Warn("failed hash kv request", zap.Stringer("local-member-id", c.ID),
+		c.cfg.Logger.Warn("failed hash kv request", zap.Stringer("local-member-id", c.cfg.ID),
 			zap.Int64("requested-revision", rev), zap.String("remote-peer-endpoint", url), zap.Error(p.err))
 	}
 	return p
@@ -184,32 +184,32 @@ var errNoURL = errors.New("the member has no peer URL")
 
 // Run calls Compare once per Config.Interval while this member is the leader. It returns when the member stops.
 func (c *Checker) Run() {
-	if c.Interval <= 0 {
+	if c.cfg.Interval <= 0 {
 		return
 	}
-	c.Logger.Info(
+	c.cfg.Logger.Info(
 		"enabled corruption checking",
-		zap.Stringer("local-member-id", c.ID),
-		zap.Duration("interval", c.Interval),
+		zap.Stringer("local-member-id", c.cfg.ID),
+		zap.Duration("interval", c.cfg.Interval),
 	)
-	c.whileLeading(c.Interval, func() {
-		if err := c.Compare(c.Life.Context()); err != nil {
-			c.Logger.Warn("failed to check hash KV", zap.Error(err))
+	c.whileLeading(c.cfg.Interval, func() {
+		if err := c.Compare(c.cfg.Life.Context()); err != nil {
+			c.cfg.Logger.Warn("failed to check hash KV", zap.Error(err))
 		}
 	})
 }
 
 // whileLeading calls f once per interval while this member is the leader.
 func (c *Checker) whileLeading(interval time.Duration, f func()) {
-	t := c.Clock.NewTicker(interval)
+	t := c.cfg.Clock.NewTicker(interval)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C():
-		case <-c.Life.Done():
+		case <-c.cfg.Life.Done():
 			return
 		}
-		if c.Leader.Term() != 0 {
+		if c.cfg.Leader.Term() != 0 {
 			f()
 		}
 	}
@@ -218,22 +218,22 @@ func (c *Checker) whileLeading(interval time.Duration, f func()) {
 // Compare compares the current key spaces. Only the first member that differs gets the alarm, because the
 // others were compared with data that may itself be wrong.
 func (c *Checker) Compare(ctx context.Context) error {
-	before, _, err := c.KV.HashKV(ctx, 0)
+	before, _, err := c.cfg.KV.HashKV(ctx, 0)
 	if err != nil {
-		return c.ReadError(err)
+		return c.cfg.ReadError(err)
 	}
 	peers := c.ask(ctx, before.Revision)
-	if err := c.Member.Linearize(ctx); err != nil {
+	if err := c.cfg.Member.Linearize(ctx); err != nil {
 		return err
 	}
-	after, now, err := c.KV.HashKV(ctx, 0)
+	after, now, err := c.cfg.KV.HashKV(ctx, 0)
 	if err != nil {
-		return c.ReadError(err)
+		return c.cfg.ReadError(err)
 	}
-	found := compareWithLeader(c.ID, before, after, now, peers)
+	found := compareWithLeader(c.cfg.ID, before, after, now, peers)
 	for _, f := range found {
 		if f.peer != nil {
-			c.Logger.Warn(
+			c.cfg.Logger.Warn(
 				f.text,
 				append(
 					c.fields(before, *f.peer),
@@ -242,7 +242,7 @@ func (c *Checker) Compare(ctx context.Context) error {
 				)...)
 			continue
 		}
-		c.Logger.Warn(
+		c.cfg.Logger.Warn(
 			f.text,
 			zap.Int64("revision-1", before.Revision),
 			zap.Int64("compact-revision-1", before.CompactRev),
@@ -261,27 +261,27 @@ func (c *Checker) Compare(ctx context.Context) error {
 			responded++
 		}
 	}
-	c.Logger.Info("finished peer corruption check", zap.Int("number-of-peers-checked", responded))
+	c.cfg.Logger.Info("finished peer corruption check", zap.Int("number-of-peers-checked", responded))
 	return nil
 }
 
 // RunCompactions calls CompareCompactions once per Config.CompactionInterval while this member
 // is the leader. It returns when the member stops.
 func (c *Checker) RunCompactions() {
-	if c.CompactionInterval <= 0 {
+	if c.cfg.CompactionInterval <= 0 {
 		return
 	}
 	var checked int64
-	c.whileLeading(c.CompactionInterval, func() { checked = c.CompareCompactions(c.Life.Context(), checked) })
+	c.whileLeading(c.cfg.CompactionInterval, func() { checked = c.CompareCompactions(c.cfg.Life.Context(), checked) })
 }
 
 // CompareCompactions compares the hashes of the compactions after the given revision, newest first, and stops at
 // the first conclusive comparison. It returns that compaction's revision, or the given revision if no
 // comparison was conclusive.
 func (c *Checker) CompareCompactions(ctx context.Context, checked int64) int64 {
-	c.Logger.Info("starting compact hash check",
-		zap.Stringer("local-member-id", c.ID), zap.Duration("timeout", c.RequestTimeout))
-	hashes, n := c.KV.CompactionHashes(), 0
+	c.cfg.Logger.Info("starting compact hash check",
+		zap.Stringer("local-member-id", c.cfg.ID), zap.Duration("timeout", c.cfg.RequestTimeout))
+	hashes, n := c.cfg.KV.CompactionHashes(), 0
 	for _, own := range slices.Backward(hashes) {
 		if own.Revision <= checked {
 			break
@@ -296,7 +296,7 @@ func (c *Checker) CompareCompactions(ctx context.Context, checked int64) int64 {
 			break
 		}
 	}
-	c.Logger.Info("finished compaction hash check", zap.Int("number-of-hashes-checked", n))
+	c.cfg.Logger.Info("finished compaction hash check", zap.Int("number-of-hashes-checked", n))
 	return checked
 }
 
@@ -315,23 +315,23 @@ func (c *Checker) compareCompaction(ctx context.Context, own mvcc.KVHash, peers 
 				own.CompactRev,
 			)
 		}
-		c.Logger.Warn("Skipped peer's hash", zap.Int("number-of-peers", len(peers)), zap.Stringer("leader-id", c.ID),
+		c.cfg.Logger.Warn("Skipped peer's hash", zap.Int("number-of-peers", len(peers)), zap.Stringer("leader-id", c.cfg.ID),
 			zap.Stringer("peer-id", p.id), zap.String("reason", reason))
 	}
-	r := compareAll(c.ID, own, peers)
+	r := compareAll(c.cfg.ID, own, peers)
 	leader := []zap.Field{
-		zap.Stringer("leader-id", c.ID), zap.Int64("leader-revision", own.Revision),
+		zap.Stringer("leader-id", c.cfg.ID), zap.Int64("leader-revision", own.Revision),
 		zap.Int64("leader-compact-revision", own.CompactRev), zap.Uint32("leader-hash", own.Hash),
 	}
 	if len(r.different) > 0 && !r.majority {
-		c.Logger.Error(
+		c.cfg.Logger.Error(
 			"Detected compaction hash mismatch but cannot identify the corrupted members, "+
 				"so intentionally set the memberID as 0",
 			leader...)
 		c.raiseAlarm(ctx, 0)
 	}
 	for _, g := range r.different {
-		c.Logger.Error(
+		c.cfg.Logger.Error(
 			"Detected compaction hash mismatch",
 			append(
 				slices.Clone(leader),
@@ -352,11 +352,11 @@ func (c *Checker) compareCompaction(ctx context.Context, own mvcc.KVHash, peers 
 // raiseAlarm raises the CORRUPT alarm of a member. The ID 0 means that the member with
 // the wrong data is unknown.
 func (c *Checker) raiseAlarm(ctx context.Context, id base.MemberID) {
-	_, err := c.Member.Propose(ctx, wire.KindAlarm, &pb.AlarmRequest{
+	_, err := c.cfg.Member.Propose(ctx, wire.KindAlarm, &pb.AlarmRequest{
 		Action: pb.AlarmRequest_ACTIVATE, MemberID: uint64(id), Alarm: pb.AlarmType_CORRUPT,
 	})
 	if err != nil {
-		c.Logger.Warn(
+		c.cfg.Logger.Warn(
 			"failed to raise the CORRUPT alarm; the next check tries again",
 			zap.Stringer("member-id", id),
 			zap.Error(err),

@@ -47,7 +47,7 @@ func TestAsk(t *testing.T) {
 		ID: 1, Members: members, Peers: urls{"own": nil, "b": nil, "d": errs.ErrCompacted},
 		RequestTimeout: time.Hour, Life: lifecycle.New(clock.Real{}), Logger: zap.NewNop(),
 	})
-	defer c.Life.Stop()
+	defer c.cfg.Life.Stop()
 	var got []string
 	for _, p := range c.ask(t.Context(), 7) {
 		got = append(got, fmt.Sprint(p.id, p.reply.Revision, errors.Is(p.err, errs.ErrCompacted), p.err == nil))
@@ -87,7 +87,7 @@ func TestConfirm(t *testing.T) {
 				ID: 1, Members: members, Peers: namedPeers{},
 				RequestTimeout: 7 * time.Second, Life: lifecycle.New(clock.Real{}), Logger: zap.NewNop(),
 			})
-			defer c.Life.Stop()
+			defer c.cfg.Life.Stop()
 			start := time.Now()
 			err := c.confirm(t.Context(), mvcc.KVHash{}, 2, 1<<30)
 			if got := fmt.Sprint(err == nil, time.Since(start)); got != want {

@@ -116,7 +116,7 @@ func TestAgree(t *testing.T) {
 			for range 3 {
 				for i, k := range all {
 					if i+1 != c.away {
-						k.Member.(*digestMember).apply(100 * (i + 1)) // some are behind
+						k.cfg.Member.(*digestMember).apply(100 * (i + 1)) // some are behind
 						k.CompareDigests(t.Context())
 					}
 				}

@@ -42,21 +42,21 @@ func (c *Checker) SignalOutvoted() { lifecycle.Signal(c.outvoted) }
 // RunDigests calls CompareDigests at every DigestInterval, and as soon as the member is ready, because
 // it may have been outvoted before it restarted. It returns when the member stops.
 func (c *Checker) RunDigests() {
-	if c.DigestInterval <= 0 {
+	if c.cfg.DigestInterval <= 0 {
 		return
 	}
-	t := c.Clock.NewTicker(c.DigestInterval)
+	t := c.cfg.Clock.NewTicker(c.cfg.DigestInterval)
 	defer t.Stop()
-	ready := c.Ready
+	ready := c.cfg.Ready
 	for {
 		select {
 		case <-ready:
 			ready = nil
 		case <-t.C():
-		case <-c.Life.Done():
+		case <-c.cfg.Life.Done():
 			return
 		}
-		c.CompareDigests(c.Life.Context())
+		c.CompareDigests(c.cfg.Life.Context())
 	}
 }
 
@@ -100,10 +100,10 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.verdict = c.verdict.revise(c.ID, own, peers, c.Members.Voters())
+	c.verdict = c.verdict.revise(c.cfg.ID, own, peers, c.cfg.Members.Voters())
 	last := c.Equality()
 	next := Equality{Index: last.Index, Time: last.Time, Outvoted: c.verdict.outvoted}
-	equal := []base.MemberID{c.ID}
+	equal := []base.MemberID{c.cfg.ID}
 	var equalAt base.Index
 	disputed := false // a member that differs still serves
 	for _, p := range peers {
@@ -119,22 +119,22 @@ func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
 		next.Different = append(next.Different, p.id)
 		disputed = disputed || !p.reply.Outvoted
 		if !slices.Contains(last.Different, p.id) {
-			c.Logger.Error("a member has other data than this one", zap.Stringer("local-member-id", c.ID),
+			c.cfg.Logger.Error("a member has other data than this one", zap.Stringer("local-member-id", c.cfg.ID),
 				zap.Stringer("remote-peer-id", p.id), zap.Uint64("index", uint64(ours.Index)))
 		}
 	}
 	if len(next.Different) == 0 && len(equal) > 1 && !next.Outvoted {
-		next.Index, next.Time = equalAt, c.Clock.Now()
+		next.Index, next.Time = equalAt, c.cfg.Clock.Now()
 	}
 	next.tied = disputed && !next.Outvoted && !c.areQuorum(equal)
 	if next.tied && !last.tied {
-		c.Logger.Error("members have different data, and no majority shows which is right; this member keeps serving",
+		c.cfg.Logger.Error("members have different data, and no majority shows which is right; this member keeps serving",
 			zap.String("hint", "compare the members' data before you replace any; "+
 				"a member that has received a snapshot only repeats its sender's data"),
 			zap.Stringers("different-member-ids", next.Different))
 	}
 	c.equality.Store(&next)
-	c.SetDiverged(next.Outvoted)
+	c.cfg.SetDiverged(next.Outvoted)
 	if next.Outvoted {
 		lifecycle.Signal(c.outvoted)
 	}
@@ -145,12 +145,12 @@ func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
 // digests cover only the changes made since the digests began. The bytes argument is the size of the store, which
 // determines the timeout for the other members.
 func (c *Checker) ConfirmData(ctx context.Context, without base.MemberID, bytes int64) error {
-	own, _, err := c.KV.HashKV(ctx, 0)
+	own, _, err := c.cfg.KV.HashKV(ctx, 0)
 	if err != nil {
-		return c.ReadError(err)
+		return c.cfg.ReadError(err)
 	}
 	const applyTime = 200 * time.Millisecond // for followers to reach the revision
-	c.Life.Sleep(ctx, applyTime)
+	c.cfg.Life.Sleep(ctx, applyTime)
 	return c.confirm(ctx, own, without, bytes)
 }
 
@@ -161,13 +161,13 @@ const slowestHash = 4 << 20
 func (c *Checker) confirm(ctx context.Context, own mvcc.KVHash, without base.MemberID, bytes int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	timeout := c.RequestTimeout + time.Duration(bytes/slowestHash)*time.Second
+	timeout := c.cfg.RequestTimeout + time.Duration(bytes/slowestHash)*time.Second
 	others := slices.DeleteFunc(c.others(), func(m membership.Member) bool { return m.ID == without || m.IsLearner })
 	got := make(chan peerHash, len(others))
 	for _, m := range others {
 		go func() { got <- c.askMember(ctx, m, own.Revision, timeout) }()
 	}
-	equal := []base.MemberID{c.ID}
+	equal := []base.MemberID{c.cfg.ID}
 	for left := len(others); !c.areQuorum(equal); left-- {
 		if left == 0 {
 			return errors.New("no majority confirms the data of the leader")
@@ -181,7 +181,7 @@ func (c *Checker) confirm(ctx context.Context, own mvcc.KVHash, without base.Mem
 
 // areQuorum reports whether a majority of the voters is among ids.
 func (c *Checker) areQuorum(ids []base.MemberID) bool {
-	voters, n := c.Members.Voters(), 0
+	voters, n := c.cfg.Members.Voters(), 0
 	for _, v := range voters {
 		if slices.Contains(ids, v.ID) {
 			n++
@@ -199,7 +199,7 @@ func (c *Checker) beginDigests(ctx context.Context, own peerapi.DigestReply, pee
 			c.agreeDigest(ctx, theirs)
 			return
 		}
-		first = first && (errors.Is(p.err, peerapi.ErrNoDigests) || p.err == nil && !p.reply.Known && c.ID < p.id)
+		first = first && (errors.Is(p.err, peerapi.ErrNoDigests) || p.err == nil && !p.reply.Known && c.cfg.ID < p.id)
 	}
 	if first {
 		at := own.Points[0].Index
@@ -227,7 +227,7 @@ func common(a, b peerapi.DigestReply) (ofA, ofB peerapi.Digest, ok bool) {
 
 // askDigests asks all other members at the same time.
 func (c *Checker) askDigests(ctx context.Context) (all []peerDigests) {
-	ctx, cancel := c.Life.WithTimeout(ctx, c.RequestTimeout)
+	ctx, cancel := c.cfg.Life.WithTimeout(ctx, c.cfg.RequestTimeout)
 	defer cancel()
 	got := make(chan peerDigests)
 	others := c.others()
@@ -243,7 +243,7 @@ func (c *Checker) askDigests(ctx context.Context) (all []peerDigests) {
 func (c *Checker) askDigestsOf(ctx context.Context, m membership.Member) peerDigests {
 	p := peerDigests{id: m.ID, err: errNoURL}
 	for _, url := range m.PeerURLs {
-		p.reply, p.err = c.Peers.Digests(ctx, url, c.ClusterID)
+		p.reply, p.err = c.cfg.Peers.Digests(ctx, url, c.cfg.ClusterID)
 		if p.err == nil {
 			break
 		}

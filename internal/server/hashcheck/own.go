@@ -16,13 +16,13 @@ const SectionDigest = "digest"
 func (c *Checker) RestoreDigests(sections []checkpoint.Section, applied base.Index) {
 	ck := checkpoint.Checkpoint{Sections: sections}
 	data, _ := ck.Section(SectionDigest)
-	c.Config.Digests.Restore(c.ID, data, applied, c.KV.Digest())
+	c.cfg.Digests.Restore(c.cfg.ID, data, applied, c.cfg.KV.Digest())
 }
 
 // Digests returns the digests of this member.
 func (c *Checker) Digests(ctx context.Context) (peerapi.DigestReply, error) {
 	var r peerapi.DigestReply
-	if err := c.Member.OnApply(ctx, func() { r = c.Config.Digests.Reply() }); err != nil {
+	if err := c.cfg.Member.OnApply(ctx, func() { r = c.cfg.Digests.Reply() }); err != nil {
 		return peerapi.DigestReply{}, err // the function may still run
 	}
 	r.Outvoted = c.Equality().Outvoted
@@ -31,14 +31,14 @@ func (c *Checker) Digests(ctx context.Context) (peerapi.DigestReply, error) {
 
 // agreeDigest adopts the other members' digest for an entry. See Digests.Agree.
 func (c *Checker) agreeDigest(ctx context.Context, at peerapi.Digest) {
-	_ = c.Member.OnApply(ctx, func() { c.Config.Digests.Agree(at) }) // fails only if the member stops
+	_ = c.cfg.Member.OnApply(ctx, func() { c.cfg.Digests.Agree(at) }) // fails only if the member stops
 }
 
 // confirmDigests calls Digests.Confirm and persists the result.
 func (c *Checker) confirmDigests(ctx context.Context, others map[base.MemberID]peerapi.DigestReply) {
-	_ = c.Member.OnApply(ctx, func() { // fails only if the member stops
-		if c.Config.Digests.Confirm(others) {
-			c.RequestCheckpoint()
+	_ = c.cfg.Member.OnApply(ctx, func() { // fails only if the member stops
+		if c.cfg.Digests.Confirm(others) {
+			c.cfg.RequestCheckpoint()
 		}
 	})
 }

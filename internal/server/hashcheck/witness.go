@@ -87,7 +87,7 @@ func (c *Checker) CheckWitnesses(ctx context.Context, against base.MemberID) err
 		return err
 	}
 	var witnesses []base.MemberID
-	for _, p := range append(c.askDigests(ctx), peerDigests{id: c.ID, reply: own}) {
+	for _, p := range append(c.askDigests(ctx), peerDigests{id: c.cfg.ID, reply: own}) {
 		if p.id == against && p.reply.Outvoted {
 			return nil
 		}

@@ -16,7 +16,7 @@ type Replica interface {
 
 // Unfit returns why this member cannot do its job, or "" if it can. It never blocks.
 func (m *Monitor) Unfit() string {
-	c := m.Replica.Condition()
+	c := m.cfg.Replica.Condition()
 	switch {
 	case c.Withdrawn:
 		return c.Cause.String() + "; clients are sent to the other members"
@@ -27,10 +27,10 @@ func (m *Monitor) Unfit() string {
 }
 
 // Withdrawn reports whether this member turns clients away because other members can serve them.
-func (m *Monitor) Withdrawn() bool { return m.Replica.Condition().Withdrawn }
+func (m *Monitor) Withdrawn() bool { return m.cfg.Replica.Condition().Withdrawn }
 
 // Diverged reports whether this member has withdrawn because its data differs from the majority's.
-func (m *Monitor) Diverged() bool { return m.Replica.Condition().Cause == replica.Diverged }
+func (m *Monitor) Diverged() bool { return m.cfg.Replica.Condition().Cause == replica.Diverged }
 
 // OnConditionChange sets a function that is called after the result of Unfit or Withdrawn has changed.
 func (m *Monitor) OnConditionChange(f func()) {
@@ -49,10 +49,10 @@ func (m *Monitor) RunCondition() {
 	for {
 		select {
 		case <-m.changed:
-		case <-m.Life.Done():
+		case <-m.cfg.Life.Done():
 			return
 		}
-		now := m.Replica.Condition()
+		now := m.cfg.Replica.Condition()
 		m.reportCondition(last, now)
 		last = now
 		m.mu.Lock()
@@ -77,11 +77,11 @@ func (m *Monitor) reportCondition(last, now replica.Condition) {
 	switch {
 	case now == last:
 	case now.Cause == replica.Healthy:
-		m.Logger.Info("this member is healthy again")
+		m.cfg.Logger.Info("this member is healthy again")
 	case now.Withdrawn && !last.Withdrawn:
-		m.Logger.Warn(withdrawn, zap.Stringer("reason", now.Cause))
+		m.cfg.Logger.Warn(withdrawn, zap.Stringer("reason", now.Cause))
 	default:
-		m.Logger.Warn("this member is not ready", zap.Stringer("reason", now.Cause),
+		m.cfg.Logger.Warn("this member is not ready", zap.Stringer("reason", now.Cause),
 			zap.Bool("accepts-clients", !now.Withdrawn))
 	}
 }
@@ -90,20 +90,20 @@ func (m *Monitor) reportCondition(last, now replica.Condition) {
 // is available again.
 func (m *Monitor) ReportDiskFull() {
 	m.SetProblem(base.ProblemDiskFull, replica.DiskFull.String())
-	m.Replica.SetDiskFull(true)
+	m.cfg.Replica.SetDiskFull(true)
 }
 
 // RunDisk checks the disk space every election timeout until the member stops, because a member
 // whose clients do not write would not notice a full disk otherwise. It is separate from Run because
 // it blocks while the disk is stalled.
 func (m *Monitor) RunDisk() {
-	t := m.Clock.NewTicker(m.ElectionTimeout)
+	t := m.cfg.Clock.NewTicker(m.cfg.ElectionTimeout)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C():
 			m.updateDiskFull()
-		case <-m.Life.Done():
+		case <-m.cfg.Life.Done():
 			return
 		}
 	}
@@ -111,11 +111,11 @@ func (m *Monitor) RunDisk() {
 
 func (m *Monitor) updateDiskFull() {
 	if m.Problem(base.ProblemDiskFull) == "" {
-		_ = m.CheckDisk(m.Life.Context()) // it reports a full disk itself
-	} else if m.SpaceOK() == nil {
+		_ = m.cfg.CheckDisk(m.cfg.Life.Context()) // it reports a full disk itself
+	} else if m.cfg.SpaceOK() == nil {
 		m.SetProblem(base.ProblemDiskFull, "")
-		m.Logger.Info("the disk has free space again")
+		m.cfg.Logger.Info("the disk has free space again")
 		m.ConditionChanged() // Unfit may have reported the full disk without the replica ever noticing
 	}
-	m.Replica.SetDiskFull(m.Problem(base.ProblemDiskFull) != "")
+	m.cfg.Replica.SetDiskFull(m.Problem(base.ProblemDiskFull) != "")
 }

@@ -25,7 +25,7 @@ func TestDiskIsCheckedWithoutWrites(t *testing.T) {
 		SpaceOK: func() error { return space }, Replica: r, Metrics: metrics,
 		Life: lifecycle.New(clock.Real{}), Logger: zap.NewNop(),
 	})
-	m.CheckDisk = func(context.Context) error {
+	m.cfg.CheckDisk = func(context.Context) error {
 		if space != nil {
 			m.ReportDiskFull()
 		}

@@ -67,7 +67,7 @@ type Metrics interface {
 
 // Monitor tracks the problems of a member. It is safe for concurrent use.
 type Monitor struct {
-	Config
+	cfg Config
 
 	changed         chan struct{} // wakes RunCondition
 	otherGeneration chan struct{} // see OtherGeneration
@@ -81,7 +81,7 @@ type Monitor struct {
 // New returns a Monitor. It starts no goroutines.
 func New(cfg Config) *Monitor {
 	return &Monitor{
-		Config: cfg, changed: make(chan struct{}, 1), otherGeneration: make(chan struct{}, 1),
+		cfg: cfg, changed: make(chan struct{}, 1), otherGeneration: make(chan struct{}, 1),
 		problems: map[base.ProblemKind]string{}, streams: map[*func()]struct{}{},
 	}
 }
@@ -113,17 +113,17 @@ func (m *Monitor) endStreams() {
 
 // Run monitors until the member stops.
 func (m *Monitor) Run() {
-	t := m.Clock.NewTicker(m.ElectionTimeout)
+	t := m.cfg.Clock.NewTicker(m.cfg.ElectionTimeout)
 	defer t.Stop()
 	var last observed
 	for missed := 0; ; {
 		select {
 		case <-t.C():
-		case <-m.Life.Done():
+		case <-m.cfg.Life.Done():
 			return
 		}
-		m.Guard.Run("health", func() { m.poll(&last) })
-		if m.Leader.Known() {
+		m.cfg.Guard.Run("health", func() { m.poll(&last) })
+		if m.cfg.Leader.Known() {
 			missed = 0
 			m.SetProblem(base.ProblemNoMajority, "")
 			continue
@@ -131,7 +131,7 @@ func (m *Monitor) Run() {
 		missed++
 		if missed >= leaderlessPolls {
 			m.endStreams()
-			m.Guard.Run("health", m.reportNoLeader)
+			m.cfg.Guard.Run("health", m.reportNoLeader)
 		}
 	}
 }
@@ -147,15 +147,15 @@ type observed struct {
 
 // poll runs every election timeout and checks for process pauses and a slow disk.
 func (m *Monitor) poll(o *observed) {
-	now := m.Clock.Now()
-	if away := now.Sub(o.at) - m.ElectionTimeout; !o.at.IsZero() && away >= pauseLimit {
+	now := m.cfg.Clock.Now()
+	if away := now.Sub(o.at) - m.cfg.ElectionTimeout; !o.at.IsZero() && away >= pauseLimit {
 		o.pausedAt = now
 		text := fmt.Sprintf(
 			"this process did not run for %s: it was stopped, its machine was paused, or other processes used all the CPU",
 			away.Round(100*time.Millisecond),
 		)
 		m.SetProblem(base.ProblemPaused, text)
-		m.Logger.Warn(text)
+		m.cfg.Logger.Warn(text)
 	} else if now.Sub(o.pausedAt) >= pauseShown {
 		m.SetProblem(base.ProblemPaused, "")
 	}
@@ -168,7 +168,7 @@ func (m *Monitor) poll(o *observed) {
 
 // checkSyncs evaluates the sync latency of the period that just ended and starts the next one.
 func (m *Monitor) checkSyncs(o *observed, now time.Time) {
-	syncs, took := m.Metrics.Syncs()
+	syncs, took := m.cfg.Metrics.Syncs()
 	n, mean := syncs-o.syncs, time.Duration(0)
 	if n > 0 {
 		mean = (took - o.syncTime) / time.Duration(n)
@@ -185,21 +185,21 @@ func (m *Monitor) checkSyncs(o *observed, now time.Time) {
 		)
 		m.SetProblem(base.ProblemDiskSlow, text)
 		if !was {
-			m.Logger.Warn(text, zap.Uint64("syncs", n))
+			m.cfg.Logger.Warn(text, zap.Uint64("syncs", n))
 		}
 	case was:
 		m.SetProblem(base.ProblemDiskSlow, "")
-		m.Logger.Info("the raft log disk is no longer slow", zap.Duration("sync", mean))
+		m.cfg.Logger.Info("the raft log disk is no longer slow", zap.Duration("sync", mean))
 	}
 }
 
 // reportNoLeader reports which voting members are missing.
 func (m *Monitor) reportNoLeader() {
 	var missing []string
-	voters := m.Members.Voters()
+	voters := m.cfg.Members.Voters()
 	for _, v := range voters {
-		if !m.Leader.ConnectedSince(v.ID, m.Clock.Now()) {
-			missing = append(missing, m.Members.Describe(v.ID))
+		if !m.cfg.Leader.ConnectedSince(v.ID, m.cfg.Clock.Now()) {
+			missing = append(missing, m.cfg.Members.Describe(v.ID))
 		}
 	}
 	here := len(voters) - len(missing)
@@ -217,7 +217,7 @@ func (m *Monitor) reportNoLeader() {
 		text += "; " + others
 	}
 	if m.SetProblem(base.ProblemNoMajority, text) {
-		m.Logger.Warn(text)
+		m.cfg.Logger.Warn(text)
 	}
 	if others != "" {
 		lifecycle.Signal(m.otherGeneration)
@@ -229,18 +229,18 @@ func (m *Monitor) OtherGeneration() <-chan struct{} { return m.otherGeneration }
 
 // otherGenerations explains which of the given members belong to another generation. It returns "" if none does.
 func (m *Monitor) otherGenerations(members []membership.Member) string {
-	if m.Generations == nil {
+	if m.cfg.Generations == nil {
 		return ""
 	}
 	var others []string
 	for _, member := range members {
-		if theirs, ok := m.Generations.OtherGeneration(member.ID); ok {
-			others = append(others, m.Members.Describe(member.ID)+" belongs to "+theirs)
+		if theirs, ok := m.cfg.Generations.OtherGeneration(member.ID); ok {
+			others = append(others, m.cfg.Members.Describe(member.ID)+" belongs to "+theirs)
 		}
 	}
 	if len(others) == 0 {
 		return ""
 	}
-	own, choices := m.Generations.OwnGeneration()
+	own, choices := m.cfg.Generations.OwnGeneration()
 	return fmt.Sprintf("this member belongs to %s, but %s: %s", own, strings.Join(others, ", and "), choices)
 }

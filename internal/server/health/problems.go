@@ -25,7 +25,7 @@ func (m *Monitor) SetProblem(kind base.ProblemKind, text string) (changed bool) 
 		return false
 	}
 	m.problems[kind] = text
-	m.Metrics.Problem(string(kind), text != "")
+	m.cfg.Metrics.Problem(string(kind), text != "")
 	return true
 }
 
@@ -43,7 +43,7 @@ func (m *Monitor) Problems() (all []base.Problem) {
 		if text == "" {
 			continue
 		}
-		if kind == base.ProblemNotFollowing && m.Replica.Condition().Cause == replica.OutOfSpace {
+		if kind == base.ProblemNotFollowing && m.cfg.Replica.Condition().Cause == replica.OutOfSpace {
 			kind = base.ProblemDiskFull // report the cause, because it determines the remedy
 		}
 		all = append(all, base.Problem{Kind: kind, Text: text})

@@ -21,11 +21,11 @@ const checkpointsAtOnce = 500
 // checkpoints but never clears them, so as the leader it would renew a lease to the checkpointed
 // TTL while it reports the full one. We cannot see the gates of an etcd member.
 func (m *Manager) usesCheckpoints() bool {
-	if !m.Checkpoints {
+	if !m.cfg.Checkpoints {
 		return false
 	}
-	for _, member := range m.Machine.Members.All() {
-		if !m.IsKeelson(member.ID) {
+	for _, member := range m.cfg.Machine.Members.All() {
+		if !m.cfg.IsKeelson(member.ID) {
 			return false
 		}
 	}
@@ -37,12 +37,12 @@ func (m *Manager) usesCheckpoints() bool {
 func (m *Manager) maintainCheckpoints(term base.Term) {
 	var err error
 	if m.usesCheckpoints() {
-		err = m.writeCheckpoints(m.Life.Context(), term)
+		err = m.writeCheckpoints(m.cfg.Life.Context(), term)
 	} else {
-		err = m.clearCheckpoints(m.Life.Context(), term, m.lessor.WithCheckpoint())
+		err = m.clearCheckpoints(m.cfg.Life.Context(), term, m.lessor.WithCheckpoint())
 	}
-	if err != nil && m.Leader.Term() == term && !m.Life.Stopping() {
-		m.Logger.Warn("failed to update lease checkpoints; retrying later", zap.Error(err))
+	if err != nil && m.cfg.Leader.Term() == term && !m.cfg.Life.Stopping() {
+		m.cfg.Logger.Warn("failed to update lease checkpoints; retrying later", zap.Error(err))
 	}
 }
 
@@ -50,23 +50,23 @@ func (m *Manager) maintainCheckpoints(term base.Term) {
 // is the leader. Older releases checkpoint every lease when they shut down for an upgrade, and an etcd member
 // that takes over would never clear those checkpoints. It returns once they are cleared or the member stops.
 func (m *Manager) ClearInherited() {
-	if m.Checkpoints {
+	if m.cfg.Checkpoints {
 		return
 	}
 	select {
-	case <-m.Ready:
-	case <-m.Life.Done():
+	case <-m.cfg.Ready:
+	case <-m.cfg.Life.Done():
 		return
 	}
 	for {
 		var ids []base.LeaseID
-		for _, in := range m.Machine.Leases.All() {
+		for _, in := range m.cfg.Machine.Leases.All() {
 			if in.Remaining > 0 {
 				ids = append(ids, in.ID)
 			}
 		}
-		err := m.clearCheckpoints(m.Life.Context(), 0, ids)
-		if err == nil || !m.Life.Sleep(m.Life.Context(), expiryInterval) {
+		err := m.clearCheckpoints(m.cfg.Life.Context(), 0, ids)
+		if err == nil || !m.cfg.Life.Sleep(m.cfg.Life.Context(), expiryInterval) {
 			return
 		}
 	}
@@ -112,7 +112,7 @@ func (m *Manager) proposeCheckpoints(ctx context.Context, term base.Term, all []
 		for _, in := range chunk {
 			req.Checkpoints = append(req.Checkpoints, &pb.LeaseCheckpoint{ID: int64(in.ID), Remaining_TTL: in.Remaining})
 		}
-		if _, err := m.Member.ProposeAsLeader(ctx, term, wire.KindLeaseCheckpoint, req); err != nil {
+		if _, err := m.cfg.Member.ProposeAsLeader(ctx, term, wire.KindLeaseCheckpoint, req); err != nil {
 			return err
 		}
 	}

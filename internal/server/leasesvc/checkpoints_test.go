@@ -47,7 +47,7 @@ func (f *fake) commitCheckpoints(t *testing.T, term base.Term, n int, remaining 
 	}
 	res := &state.Result{}
 	for _, c := range checkpoints {
-		f.Machine.Leases.Checkpoint(base.LeaseID(c.ID), c.Remaining_TTL)
+		f.cfg.Machine.Leases.Checkpoint(base.LeaseID(c.ID), c.Remaining_TTL)
 		res.Checkpoints = append(res.Checkpoints, lease.Info{ID: base.LeaseID(c.ID), Remaining: c.Remaining_TTL})
 	}
 	f.Applied(res)
@@ -73,12 +73,12 @@ func TestCheckpointsNeedGateAndKeelson(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFake(t, 0, withGate, func(cfg *Config) { cfg.Checkpoints = c.gate })
-				defer f.Life.Stop()
+				defer f.cfg.Life.Stop()
 				if c.etcd {
 					f.etcd = 2
 				}
 				f.grant(t, 1, 1000)
-				f.Machine.Leases.Checkpoint(1, 600)
+				f.cfg.Machine.Leases.Checkpoint(1, 600)
 				f.term++
 				f.FirstOfTerm(f.term)
 				used := c.gate && !c.etcd
@@ -89,7 +89,7 @@ func TestCheckpointsNeedGateAndKeelson(t *testing.T) {
 				if got, err := f.lessor.Remaining(1); err != nil || got != want {
 					t.Errorf("remaining time after the election = %v, %v; want %v", got, err, want)
 				}
-				f.Life.Go("leases", f.Run)
+				f.cfg.Life.Go("leases", f.Run)
 				if !used {
 					f.commitCheckpoints(t, f.term, 1, 0)
 				}
@@ -112,7 +112,7 @@ func TestRenewalsClearCheckpointsTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 2 * checkpointsAtOnce
 		f := newFake(t, n, withCheckpoints)
-		defer f.Life.Stop()
+		defer f.cfg.Life.Stop()
 		if _, ok, _ := f.RenewNow(nil, 1); ok {
 			t.Fatal("RenewNow responded for a lease with a checkpoint, want it to wait")
 		}
@@ -131,9 +131,9 @@ func TestRenewalsClearCheckpointsTogether(t *testing.T) {
 func TestClearFollowsCheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t, 0, withGate)
-		defer f.Life.Stop()
+		defer f.cfg.Life.Stop()
 		f.grant(t, 1, 1000)
-		f.Life.Go("leases", f.Run)
+		f.cfg.Life.Go("leases", f.Run)
 		f.advance(lease.CheckpointInterval)
 		r := f.renew(t.Context(), 1)
 		f.commitCheckpoints(t, f.term, 1, 700)
@@ -150,11 +150,11 @@ func TestClearInherited(t *testing.T) {
 		ready := make(chan struct{})
 		withReady := func(c *Config) { c.Ready = ready }
 		f := newFollower(t, &remote{}, 3, withCheckpoints, withReady)
-		defer f.Life.Stop()
+		defer f.cfg.Life.Stop()
 		gated := newFollower(t, &remote{}, 3, withCheckpoints, withReady, withGate)
-		defer gated.Life.Stop()
-		f.Life.Go("clear", f.ClearInherited)
-		gated.Life.Go("clear", gated.ClearInherited)
+		defer gated.cfg.Life.Stop()
+		f.cfg.Life.Go("clear", f.ClearInherited)
+		gated.cfg.Life.Go("clear", gated.ClearInherited)
 		f.wantNoProposal(t, "before the log is applied")
 		close(ready)
 		(<-f.proposals).result <- errs.ErrTimeout

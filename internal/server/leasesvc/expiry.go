@@ -22,7 +22,7 @@ const (
 // Run revokes expired leases and maintains lease checkpoints while this member leads. It
 // returns when the member stops.
 func (m *Manager) Run() {
-	t := m.Clock.NewTicker(expiryInterval)
+	t := m.cfg.Clock.NewTicker(expiryInterval)
 	defer t.Stop()
 	slots := make(chan struct{}, revokesAtOnce)
 	for {
@@ -33,10 +33,10 @@ func (m *Manager) Run() {
 			m.maintainCheckpoints(term)
 		}
 		select {
-		case <-m.Life.Done():
+		case <-m.cfg.Life.Done():
 			return
 		case <-t.C():
-		case <-m.Leader.Changed():
+		case <-m.cfg.Leader.Changed():
 		}
 	}
 }
@@ -47,27 +47,27 @@ func (m *Manager) revokeExpired(term base.Term, slots chan struct{}) {
 	for _, id := range m.lessor.Due(revokesPerRound) {
 		select {
 		case slots <- struct{}{}:
-		case <-m.Life.Done():
+		case <-m.cfg.Life.Done():
 			return
 		}
-		m.Life.Go("revoke lease", func() {
+		m.cfg.Life.Go("revoke lease", func() {
 			defer func() { <-slots }()
 			// While the revocation waited for its slot, a client may have revoked the lease and granted
 			// a new one with the same ID. If entries are applied slowly, expiry has to go on anyway.
-			_ = m.Leader.CatchUp(m.Life.Context())
+			_ = m.cfg.Leader.CatchUp(m.cfg.Life.Context())
 			if !m.lessor.Expired(id) {
 				return
 			}
-			m.Metrics.LeaseExpired()
-			_, err := m.Member.ProposeAsLeader(
-				m.Life.Context(),
+			m.cfg.Metrics.LeaseExpired()
+			_, err := m.cfg.Member.ProposeAsLeader(
+				m.cfg.Life.Context(),
 				term,
 				wire.KindLeaseRevoke,
 				&pb.LeaseRevokeRequest{ID: int64(id)},
 			)
-			if err != nil && m.Leader.Term() == term && !errors.Is(err, errs.ErrLeaseNotFound) &&
+			if err != nil && m.cfg.Leader.Term() == term && !errors.Is(err, errs.ErrLeaseNotFound) &&
 				!errors.Is(err, errs.ErrStopped) {
-				m.Logger.Warn("failed to revoke an expired lease; it is tried again", zap.Stringer("lease", id), zap.Error(err))
+				m.cfg.Logger.Warn("failed to revoke an expired lease; it is tried again", zap.Stringer("lease", id), zap.Error(err))
 			}
 		})
 	}

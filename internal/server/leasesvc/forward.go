@@ -58,7 +58,7 @@ type batch struct {
 // results for a possibly empty prefix of ids. If there is an error, the results are nil.
 func (m *Manager) forward(ctx context.Context, url string, ids []base.LeaseID) ([]int64, error) {
 	f := &m.forwarding
-	election := m.Leader.Changed()
+	election := m.cfg.Leader.Changed()
 	f.mu.Lock()
 	noBatches := f.noBatches == election
 	f.mu.Unlock()
@@ -103,9 +103,9 @@ func (m *Manager) joinBatch(url string, ids []base.LeaseID) (b *batch, offset in
 	defer f.mu.Unlock()
 	b = f.newest[url]
 	if b == nil || b.closed || len(b.ids)+len(ids) > peerapi.MaxRenewals {
-		ctx, cancel := context.WithCancel(m.Life.Context())
+		ctx, cancel := context.WithCancel(m.cfg.Life.Context())
 		previous, next := b, &batch{cancel: cancel, done: make(chan struct{})}
-		if !m.Life.Go(forwardTask, func() { m.sendBatch(ctx, url, next, previous) }) {
+		if !m.cfg.Life.Go(forwardTask, func() { m.sendBatch(ctx, url, next, previous) }) {
 			cancel()
 			return nil, 0
 		}
@@ -133,21 +133,21 @@ func (m *Manager) leaveBatch(b *batch) {
 func (m *Manager) sendBatch(ctx context.Context, url string, b, previous *batch) {
 	defer b.cancel()
 	if previous != nil {
-		patience := m.Life.Timer(batchPatience)
+		patience := m.cfg.Life.Timer(batchPatience)
 		select {
 		case <-previous.done:
 		case <-patience.C():
 		case <-ctx.Done():
 		}
-		m.Life.Release(patience)
+		m.cfg.Life.Release(patience)
 	}
 	f := &m.forwarding
 	f.mu.Lock()
 	b.closed = true
 	f.mu.Unlock()
 
-	b.err = m.Guard.Do(forwardTask, func() (err error) {
-		b.ttls, err = m.Peers.RenewLeases(ctx, url, b.ids)
+	b.err = m.cfg.Guard.Do(forwardTask, func() (err error) {
+		b.ttls, err = m.cfg.Peers.RenewLeases(ctx, url, b.ids)
 		return err
 	})
 
@@ -165,7 +165,7 @@ func (m *Manager) sendBatch(ctx context.Context, url string, b, previous *batch)
 func (m *Manager) clearForLeader(ctx context.Context, ids []base.LeaseID) error {
 	var checkpointed []base.LeaseID
 	for _, id := range ids {
-		in, _ := m.Machine.Leases.Lookup(id)
+		in, _ := m.cfg.Machine.Leases.Lookup(id)
 		if in.Remaining > 0 {
 			checkpointed = append(checkpointed, id)
 		}
@@ -176,7 +176,7 @@ func (m *Manager) clearForLeader(ctx context.Context, ids []base.LeaseID) error 
 // forwardSingly renews leases with one request per lease. A renewal that fails is reported as pending, as are the
 // later renewals that are not attempted.
 func (m *Manager) forwardSingly(ctx context.Context, url string, ids []base.LeaseID) []int64 {
-	start := m.Clock.Now()
+	start := m.cfg.Clock.Now()
 	ttls := make([]int64, len(ids))
 	for i := range ttls {
 		ttls[i] = peerapi.RenewalPending
@@ -184,7 +184,7 @@ func (m *Manager) forwardSingly(ctx context.Context, url string, ids []base.Leas
 	var next atomic.Int64
 	work := func() {
 		for i := next.Add(1) - 1; i < int64(len(ids)); i = next.Add(1) - 1 {
-			ttl, err := m.Peers.RenewLease(ctx, url, ids[i])
+			ttl, err := m.cfg.Peers.RenewLease(ctx, url, ids[i])
 			switch {
 			case err == nil:
 				ttls[i] = ttl
@@ -197,11 +197,11 @@ func (m *Manager) forwardSingly(ctx context.Context, url string, ids []base.Leas
 	}
 	var helpers sync.WaitGroup
 	for range min(len(ids), singlesAtOnce) - 1 {
-		helpers.Go(func() { m.Guard.Run(forwardTask, work) })
+		helpers.Go(func() { m.cfg.Guard.Run(forwardTask, work) })
 	}
-	m.Guard.Run(forwardTask, work)
+	m.cfg.Guard.Run(forwardTask, work)
 	helpers.Wait()
-	if m.Clock.Now().Sub(start) > staleAfter {
+	if m.cfg.Clock.Now().Sub(start) > staleAfter {
 		return withoutStale(ttls)
 	}
 	return ttls

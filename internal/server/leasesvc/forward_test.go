@@ -78,7 +78,7 @@ func ttlsOf(ids []base.LeaseID) []int64 {
 
 func newFollower(t *testing.T, leader *remote, n int, options ...func(*Config)) *fake {
 	f := newFake(t, n, options...)
-	f.Peers, f.term, f.url = leader, 0, "http://leader"
+	f.cfg.Peers, f.term, f.url = leader, 0, "http://leader"
 	f.StateChanged(replica.State{})
 	return f
 }
@@ -89,7 +89,7 @@ func TestForwardInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := &remote{batches: make(chan remoteBatch, 10)}
 		f := newFollower(t, leader, 0)
-		defer f.Life.Stop()
+		defer f.cfg.Life.Stop()
 		lone := f.renew(t.Context(), 1)
 		first := leader.next(t, 1)
 		a, b := f.renew(t.Context(), 2, 3, 4), f.renew(t.Context(), 5)
@@ -110,7 +110,7 @@ func TestBatchesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := &remote{batches: make(chan remoteBatch, 10)}
 		f := newFollower(t, leader, 0)
-		defer f.Life.Stop()
+		defer f.cfg.Life.Stop()
 		ids := firstIDs(peerapi.MaxRenewals + 1)
 		f.renew(t.Context(), 7)
 		f.renew(t.Context(), 8)
@@ -128,7 +128,7 @@ func TestStuckBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := &remote{batches: make(chan remoteBatch, 10)}
 		f := newFollower(t, leader, 0)
-		defer f.Life.Stop()
+		defer f.cfg.Life.Stop()
 		ctx, cancel := context.WithCancel(t.Context())
 		f.renew(ctx, 1)
 		stuck := leader.next(t, 1)
@@ -152,7 +152,7 @@ func TestForwardToEtcd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := &remote{}
 		f := newFollower(t, leader, 0)
-		defer f.Life.Stop()
+		defer f.cfg.Life.Stop()
 		ids := firstIDs(3 * singlesPerRound)
 		for election := range int64(2) {
 			f.changed = make(chan struct{})
@@ -172,7 +172,7 @@ func TestExpiredLeaseAtEtcd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := &remote{revoked: make(chan struct{})}
 		f := newFollower(t, leader, 0)
-		defer f.Life.Stop()
+		defer f.cfg.Life.Stop()
 		r := f.renew(t.Context(), 0, 5)
 		f.advance(time.Second)
 		if got := leader.singles.Load(); got != 2 {
@@ -192,7 +192,7 @@ func TestFollowerClearsForEtcd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := &remote{}
 		f := newFollower(t, leader, 3, withCheckpoints)
-		defer f.Life.Stop()
+		defer f.cfg.Life.Stop()
 		r := f.renew(t.Context(), 1, 2, 3, 4)
 		if got := leader.singles.Load(); got != 0 {
 			t.Errorf("requests before the checkpoints are cleared = %d, want none", got)

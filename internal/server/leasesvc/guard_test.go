@@ -16,9 +16,9 @@ import (
 
 func TestPanicWhileForwardingFailsOnlyTheRenewals(t *testing.T) {
 	m := &Manager{}
-	m.Peers = struct{ Peers }{} // each call panics
-	m.Clock = clock.Real{}
-	m.Guard = &lifecycle.Guard{Logger: zap.NewNop(), Count: func() {}}
+	m.cfg.Peers = struct{ Peers }{} // each call panics
+	m.cfg.Clock = clock.Real{}
+	m.cfg.Guard = &lifecycle.Guard{Logger: zap.NewNop(), Count: func() {}}
 	ids := []base.LeaseID{1, 2}
 
 	ctx, cancel := context.WithCancel(t.Context())

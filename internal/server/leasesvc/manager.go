@@ -90,7 +90,7 @@ type Metrics interface {
 // Manager serves the leases of a member. All methods may be called from any goroutine,
 // except for those that say otherwise.
 type Manager struct {
-	Config
+	cfg    Config
 	lessor *lease.Lessor
 	// checkpointing is a semaphore that is held while lease checkpoints are being proposed.
 	checkpointing chan struct{}
@@ -103,7 +103,7 @@ type Manager struct {
 // New returns a Manager. It starts no goroutines.
 func New(cfg Config) *Manager {
 	return &Manager{
-		Config:        cfg,
+		cfg:           cfg,
 		lessor:        lease.NewLessor(cfg.Clock, cfg.Checkpoints),
 		checkpointing: make(chan struct{}, 1),
 		forwarding:    forwarding{newest: make(map[string]*batch)},
@@ -122,16 +122,16 @@ func (m *Manager) StateChanged(st replica.State) {
 // term. Raft also replaces a rejected configuration change with an empty entry, which looks the same but must
 // not restart the lessor.
 func (m *Manager) FirstOfTerm(term base.Term) bool {
-	if uint64(term) <= m.started.Load() || m.Leader.Term() != term {
+	if uint64(term) <= m.started.Load() || m.cfg.Leader.Term() != term {
 		return false
 	}
 	if m.usesCheckpoints() {
-		m.lessor.Resume(m.Machine.Leases.All(), m.ElectionTimeout)
+		m.lessor.Resume(m.cfg.Machine.Leases.All(), m.cfg.ElectionTimeout)
 	} else {
-		m.lessor.Promote(m.Machine.Leases.All(), m.ElectionTimeout)
+		m.lessor.Promote(m.cfg.Machine.Leases.All(), m.cfg.ElectionTimeout)
 	}
 	m.started.Store(uint64(term))
-	if m.Leader.Term() != term {
+	if m.cfg.Leader.Term() != term {
 		m.lessor.Demote() // StateChanged came before Promote
 	}
 	return true
@@ -140,7 +140,7 @@ func (m *Manager) FirstOfTerm(term base.Term) bool {
 // lessorTerm returns the term in which this member leads, or 0 if it does not lead or has not started
 // the lessor in that term yet.
 func (m *Manager) lessorTerm() base.Term {
-	term := m.Leader.Term()
+	term := m.cfg.Leader.Term()
 	if uint64(term) != m.started.Load() {
 		return 0
 	}
@@ -152,10 +152,10 @@ func (m *Manager) Applied(res *state.Result) {
 	switch {
 	case res.Granted.ID != 0:
 		m.lessor.Granted(res.Granted)
-		m.Metrics.LeaseGranted(res.Granted.TTL)
+		m.cfg.Metrics.LeaseGranted(res.Granted.TTL)
 	case res.Revoked != 0:
 		m.lessor.Revoked(res.Revoked)
-		m.Metrics.LeaseRevoked()
+		m.cfg.Metrics.LeaseRevoked()
 	}
 	for _, c := range res.Checkpoints {
 		m.lessor.Checkpointed(c.ID, c.Remaining)

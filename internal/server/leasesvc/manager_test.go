@@ -75,7 +75,7 @@ func (f *fake) Ask(ctx context.Context, pause time.Duration, ask askFunc) error 
 		if final, err := ask(ctx, f.url); final {
 			return err
 		}
-		if !f.Life.Sleep(ctx, pause) {
+		if !f.cfg.Life.Sleep(ctx, pause) {
 			return errs.ErrCanceled
 		}
 	}
@@ -133,7 +133,7 @@ func firstIDs(n int) []base.LeaseID {
 
 func (f *fake) grant(t *testing.T, id base.LeaseID, ttl int64) {
 	t.Helper()
-	in, err := f.Machine.Leases.Grant(id, ttl)
+	in, err := f.cfg.Machine.Leases.Grant(id, ttl)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func (f *fake) grant(t *testing.T, id base.LeaseID, ttl int64) {
 
 func (f *fake) revoke(t *testing.T, id base.LeaseID) {
 	t.Helper()
-	if err := f.Machine.Leases.Revoke(id); err != nil {
+	if err := f.cfg.Machine.Leases.Revoke(id); err != nil {
 		t.Fatal(err)
 	}
 	f.Applied(&state.Result{Revoked: id})
@@ -201,8 +201,8 @@ func TestRevocations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 20
 		f := newFake(t, n)
-		f.Life.Go("leases", f.Run)
-		defer f.Life.Stop()
+		f.cfg.Life.Go("leases", f.Run)
+		defer f.cfg.Life.Stop()
 		synctest.Wait()
 		f.clock.Advance(100 * time.Second) // the extra election timeout has not passed yet
 		synctest.Wait()
@@ -239,10 +239,10 @@ func TestRevocations(t *testing.T) {
 func TestRevocationSparesNewLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t, revokesAtOnce)
-		defer f.Life.Stop()
+		defer f.cfg.Life.Stop()
 		const last = 99
 		f.grant(t, last, 102)
-		f.Life.Go("leases", f.Run)
+		f.cfg.Life.Go("leases", f.Run)
 		f.advance(time.Hour)
 		f.revoke(t, last)
 		f.grant(t, last, 100)
@@ -260,12 +260,12 @@ func TestRevocationSparesNewLease(t *testing.T) {
 // unknown. Another member may already have acknowledged the grant.
 func TestGrantedMeanwhile(t *testing.T) {
 	f := newFake(t, 0)
-	defer f.Life.Stop()
+	defer f.cfg.Life.Stop()
 	if _, ok, err := f.RenewNow(nil, 1); !ok || !errors.Is(err, errs.ErrLeaseNotFound) {
 		t.Errorf("RenewNow of an unknown lease = %v, %v; want true, ErrLeaseNotFound", ok, err)
 	}
 	f.behind = func() {
-		in, err := f.Machine.Leases.Grant(1, 100)
+		in, err := f.cfg.Machine.Leases.Grant(1, 100)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -294,12 +294,12 @@ func (d *deposed) Term() base.Term {
 // also checks that the lessor does not stay active if the term ends while it is starting.
 func TestFirstOfTerm(t *testing.T) {
 	f := newFake(t, 1)
-	defer f.Life.Stop()
+	defer f.cfg.Life.Stop()
 	if f.FirstOfTerm(3) || f.FirstOfTerm(2) || f.FirstOfTerm(4) {
 		t.Error("FirstOfTerm = true for a repeated term or one that this member does not lead, want false")
 	}
 	f.term = 4
-	f.Leader = &deposed{fake: f}
+	f.cfg.Leader = &deposed{fake: f}
 	f.FirstOfTerm(4)
 	if _, err := f.lessor.Renew(1); !errors.Is(err, errs.ErrNotPrimaryLessor) {
 		t.Errorf("Renew on a deposed leader: got error %v, want %v", err, errs.ErrNotPrimaryLessor)
@@ -310,7 +310,7 @@ func TestFirstOfTerm(t *testing.T) {
 // has applied the entries of the leaders in between.
 func TestLessorOfEarlierTerm(t *testing.T) {
 	f := newFake(t, 1)
-	defer f.Life.Stop()
+	defer f.cfg.Life.Stop()
 	f.term += 2
 	if _, ok, _ := f.RenewNow(nil, 1); ok {
 		t.Error("RenewNow responded, want it to wait")
@@ -325,7 +325,7 @@ func TestLessorOfEarlierTerm(t *testing.T) {
 func TestExpiredIsNotRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t, 1)
-		defer f.Life.Stop()
+		defer f.cfg.Life.Stop()
 		f.clock.Advance(time.Hour)
 		f.grant(t, 2, 50)
 		f.grant(t, 3, 2)
@@ -363,7 +363,7 @@ func TestExpiredIsNotRenewed(t *testing.T) {
 // deposed since, does not report a lease as missing. Its successor may have granted the lease.
 func TestMissingLeaseNeedsQuorum(t *testing.T) {
 	f := newFake(t, 1)
-	defer f.Life.Stop()
+	defer f.cfg.Life.Stop()
 	f.unverified = errs.ErrNotPrimaryLessor
 	if _, ok, err := f.RenewNow(nil, 2); ok {
 		t.Errorf("RenewNow responded with %v, want it to wait", err)
@@ -381,7 +381,7 @@ func TestMissingLeaseNeedsQuorum(t *testing.T) {
 // TestResponsesToMembers checks that a member that cannot prove its leadership tells other members to look elsewhere.
 func TestResponsesToMembers(t *testing.T) {
 	f := newFake(t, 1)
-	defer f.Life.Stop()
+	defer f.cfg.Life.Stop()
 	for _, c := range []struct{ unproven, want error }{
 		{nil, nil},
 		{errs.ErrTimeout, errs.ErrNotPrimaryLessor},

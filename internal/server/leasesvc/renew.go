@@ -51,7 +51,7 @@ func (m *Manager) permitted(ctx context.Context, ids []base.LeaseID) ([]base.Lea
 		return nil, err
 	}
 	for i, id := range ids {
-		err := m.Machine.MayWriteLease(who, id)
+		err := m.cfg.Machine.MayWriteLease(who, id)
 		if err != nil && i == 0 {
 			return nil, err
 		}
@@ -67,7 +67,7 @@ func (m *Manager) permitted(ctx context.Context, ids []base.LeaseID) ([]base.Lea
 // the meantime, and their TTL is fresh when the client finally gets it.
 func (m *Manager) renewAtLeader(ctx context.Context, ids []base.LeaseID) (ttls []int64, err error) {
 	unproven := false
-	err = m.Leader.Ask(ctx, forwardPause, func(ctx context.Context, url string) (final bool, err error) {
+	err = m.cfg.Leader.Ask(ctx, forwardPause, func(ctx context.Context, url string) (final bool, err error) {
 		if url == "" {
 			ttls, err = m.renewHere(ctx, ids, false)
 		} else {
@@ -96,13 +96,14 @@ func decided(ttls []int64) []int64 {
 // RenewNow is the non-blocking form of LeaseRenew. If the renewal would have to wait, or c may not renew the
 // lease, ok is false and the caller must use LeaseRenew.
 func (m *Manager) RenewNow(c caller.Client, id base.LeaseID) (ttl int64, ok bool, err error) {
-	if term := m.lessorTerm(); term == 0 || !m.Leader.Confirmed(term) {
+	if term := m.lessorTerm(); term == 0 || !m.cfg.Leader.Confirmed(term) {
 		return 0, false, nil
 	}
-	if who, err := m.Callers.Now(c); err != nil || who.CheckKnown() != nil || m.Machine.MayWriteLease(who, id) != nil {
+	who, err := m.cfg.Callers.Now(c)
+	if err != nil || who.CheckKnown() != nil || m.cfg.Machine.MayWriteLease(who, id) != nil {
 		return 0, false, nil
 	}
-	verified := m.Leader.Verified() // first, so that a grant that is applied meanwhile is not missed
+	verified := m.cfg.Leader.Verified() // first, so that a grant that is applied meanwhile is not missed
 	r, err := m.lessor.Renew(id)
 	switch {
 	case errors.Is(err, errs.ErrLeaseNotFound) && verified:
@@ -110,7 +111,7 @@ func (m *Manager) RenewNow(c caller.Client, id base.LeaseID) (ttl int64, ok bool
 	case err != nil, r.Expired, r.Clear:
 		return 0, false, nil
 	}
-	m.Metrics.LeaseRenewed()
+	m.cfg.Metrics.LeaseRenewed()
 	return r.TTL, true, nil
 }
 
@@ -118,7 +119,7 @@ func (m *Manager) RenewNow(c caller.Client, id base.LeaseID) (ttl int64, ok bool
 // returns the same results as peerapi.Client.RenewLeases, or ErrNotPrimaryLessor if this member
 // cannot prove its leadership.
 func (m *Manager) RenewLeasesHere(ctx context.Context, ids []base.LeaseID) ([]int64, error) {
-	ctx, cancel := m.Life.WithTimeout(ctx, m.RequestTimeout)
+	ctx, cancel := m.cfg.Life.WithTimeout(ctx, m.cfg.RequestTimeout)
 	defer cancel()
 	ttls, err := m.renewHere(ctx, ids, true)
 	return ttls, notProven(err)
@@ -127,7 +128,7 @@ func (m *Manager) RenewLeasesHere(ctx context.Context, ids []base.LeaseID) ([]in
 // RenewLeaseHere is RenewLeasesHere for etcd members, which send one lease at a time and expect the
 // leader to wait while the renewal is pending.
 func (m *Manager) RenewLeaseHere(ctx context.Context, id base.LeaseID) (ttl int64, err error) {
-	ctx, cancel := m.Life.WithTimeout(ctx, m.RequestTimeout)
+	ctx, cancel := m.cfg.Life.WithTimeout(ctx, m.cfg.RequestTimeout)
 	defer cancel()
 	for {
 		ttls, err := m.renewHere(ctx, []base.LeaseID{id}, true)
@@ -139,7 +140,7 @@ func (m *Manager) RenewLeaseHere(ctx context.Context, id base.LeaseID) (ttl int6
 		case ttls[0] != peerapi.RenewalPending:
 			return ttls[0], nil
 		}
-		if !m.Life.Sleep(ctx, forwardPause) {
+		if !m.cfg.Life.Sleep(ctx, forwardPause) {
 			<-ctx.Done() // when the member stops, ctx ends a moment later
 			return 0, notProven(lifecycle.WaitError(ctx))
 		}
@@ -166,17 +167,17 @@ func (m *Manager) renewHere(ctx context.Context, ids []base.LeaseID, forwarded b
 		}
 	}
 	if err := m.clearCheckpoints(ctx, term, checkpointed); err != nil {
-		m.Logger.Debug("failed to clear the checkpoints of renewed leases", zap.Error(err))
+		m.cfg.Logger.Debug("failed to clear the checkpoints of renewed leases", zap.Error(err))
 	}
 	verified := false
 	switch {
 	case missing:
 		// The grant may not be applied here yet, or a newer leader may have committed it.
-		verified = m.Leader.Verify(ctx) == nil
+		verified = m.cfg.Leader.Verify(ctx) == nil
 	case forwarded:
 		// The other member may already have acknowledged a revocation that is not applied here. Leases
 		// must not be lost to a slow apply, so we go on after a timeout.
-		_ = m.Leader.CatchUp(ctx)
+		_ = m.cfg.Leader.CatchUp(ctx)
 	}
 	ttls := make([]int64, len(ids))
 	for i, id := range ids {
@@ -190,7 +191,7 @@ func (m *Manager) renewHere(ctx context.Context, ids []base.LeaseID, forwarded b
 			ttls[i] = peerapi.RenewalPending
 		default:
 			ttls[i] = r.TTL
-			m.Metrics.LeaseRenewed()
+			m.cfg.Metrics.LeaseRenewed()
 		}
 	}
 	return ttls, nil
@@ -199,12 +200,12 @@ func (m *Manager) renewHere(ctx context.Context, ids []base.LeaseID, forwarded b
 // confirmLessor waits until this member may renew leases, and returns its term. It returns
 // ErrNotPrimaryLessor if this member does not lead.
 func (m *Manager) confirmLessor(ctx context.Context) (base.Term, error) {
-	if err := m.Leader.Confirm(ctx); err != nil {
+	if err := m.cfg.Leader.Confirm(ctx); err != nil {
 		return 0, err
 	}
 	if m.lessorTerm() == 0 {
 		// A confirmed leader has committed the first entry of its term. Applying it starts the lessor.
-		if err := m.Leader.CatchUp(ctx); err != nil {
+		if err := m.cfg.Leader.CatchUp(ctx); err != nil {
 			return 0, err
 		}
 	}

@@ -22,29 +22,30 @@ const forwardPause = 50 * time.Millisecond
 
 // LeaseGrant creates a lease.
 func (m *Manager) LeaseGrant(ctx context.Context, r *wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	res, err := m.Member.Propose(ctx, wire.KindLeaseGrant, &pb.LeaseGrantRequest{TTL: r.TTL, ID: int64(m.GrantedID(r))})
+	grant := &pb.LeaseGrantRequest{TTL: r.TTL, ID: int64(m.GrantedID(r))}
+	res, err := m.cfg.Member.Propose(ctx, wire.KindLeaseGrant, grant)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.LeaseGrantResponse{Header: m.Header(res.Revision), ID: int64(res.Granted.ID), TTL: res.Granted.TTL}, nil
+	return &pb.LeaseGrantResponse{Header: m.cfg.Header(res.Revision), ID: int64(res.Granted.ID), TTL: res.Granted.TTL}, nil
 }
 
 // GrantedID returns the ID for a new lease: the requested ID, or a new positive ID if the requested ID is 0.
 func (m *Manager) GrantedID(r *wire.LeaseGrantRequest) base.LeaseID {
 	id := r.ID
 	for id == 0 {
-		id = base.LeaseID(m.NextID() & (1<<63 - 1))
+		id = base.LeaseID(m.cfg.NextID() & (1<<63 - 1))
 	}
 	return id
 }
 
 // LeaseRevoke ends a lease and deletes its keys.
 func (m *Manager) LeaseRevoke(ctx context.Context, r *wire.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	res, err := m.Member.Propose(ctx, wire.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(r.ID)})
+	res, err := m.cfg.Member.Propose(ctx, wire.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(r.ID)})
 	if err != nil {
 		return nil, err
 	}
-	return &pb.LeaseRevokeResponse{Header: m.Header(res.Revision)}, nil
+	return &pb.LeaseRevokeResponse{Header: m.cfg.Header(res.Revision)}, nil
 }
 
 // LeaseTimeToLive returns the remaining TTL of a lease. The TTL is -1 if there is no such lease.
@@ -54,16 +55,16 @@ func (m *Manager) LeaseTimeToLive(
 ) (*pb.LeaseTimeToLiveResponse, error) {
 	who, err := m.caller(ctx)
 	if err == nil && r.Keys {
-		err = m.Machine.MayReadLease(who, r.ID)
+		err = m.cfg.Machine.MayReadLease(who, r.ID)
 	}
 	if err != nil {
 		return nil, err
 	}
 	left, err := m.timeToLive(ctx, r.ID, r.Keys)
 	if err == nil && r.Keys {
-		err = who.CheckUnchanged(m.Machine.Auth)
+		err = who.CheckUnchanged(m.cfg.Machine.Auth)
 	}
-	res := &pb.LeaseTimeToLiveResponse{Header: m.Header(m.Revision()), ID: int64(r.ID), TTL: -1}
+	res := &pb.LeaseTimeToLiveResponse{Header: m.cfg.Header(m.cfg.Revision()), ID: int64(r.ID), TTL: -1}
 	switch {
 	case errors.Is(err, errs.ErrLeaseNotFound):
 		return res, nil
@@ -76,7 +77,7 @@ func (m *Manager) LeaseTimeToLive(
 
 // caller returns the user of a request. It rejects anonymous callers if authentication is enabled.
 func (m *Manager) caller(ctx context.Context) (auth.Caller, error) {
-	who, err := m.Callers.Of(ctx)
+	who, err := m.cfg.Callers.Of(ctx)
 	if err == nil {
 		err = who.CheckKnown()
 	}
@@ -86,12 +87,12 @@ func (m *Manager) caller(ctx context.Context) (auth.Caller, error) {
 // timeToLive asks the leader for the remaining TTL of a lease. It returns ErrLeaseNotFound if there is no such
 // lease.
 func (m *Manager) timeToLive(ctx context.Context, id base.LeaseID, keys bool) (left peerapi.LeaseTTLReply, err error) {
-	err = m.Leader.Ask(ctx, forwardPause, func(ctx context.Context, url string) (final bool, err error) {
+	err = m.cfg.Leader.Ask(ctx, forwardPause, func(ctx context.Context, url string) (final bool, err error) {
 		if url == "" {
 			left, err = m.timeToLiveHere(ctx, id, keys)
 			return !errors.Is(err, errs.ErrNotPrimaryLessor) && !errors.Is(err, errs.ErrLeaderChanged), err
 		}
-		left, err = m.Peers.LeaseTimeToLive(ctx, url, id, keys)
+		left, err = m.cfg.Peers.LeaseTimeToLive(ctx, url, id, keys)
 		return err == nil || errors.Is(err, errs.ErrLeaseNotFound), err
 	})
 	return left, err
@@ -101,15 +102,15 @@ func (m *Manager) timeToLive(ctx context.Context, id base.LeaseID, keys bool) (l
 // cannot prove its leadership, and ErrLeaderChanged if it is deposed during the call.
 func (m *Manager) timeToLiveHere(ctx context.Context, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error) {
 	res := peerapi.LeaseTTLReply{ID: id}
-	if err := m.Leader.Confirm(ctx); err != nil {
+	if err := m.cfg.Leader.Confirm(ctx); err != nil {
 		return res, err
 	}
-	if err := m.Leader.CatchUp(ctx); err != nil {
+	if err := m.cfg.Leader.CatchUp(ctx); err != nil {
 		return res, err
 	}
 	left, err := m.lessor.Remaining(id)
 	if errors.Is(err, errs.ErrLeaseNotFound) {
-		if err := m.Leader.Verify(ctx); err != nil {
+		if err := m.cfg.Leader.Verify(ctx); err != nil {
 			return res, err
 		}
 		left, err = m.lessor.Remaining(id)
@@ -120,13 +121,13 @@ func (m *Manager) timeToLiveHere(ctx context.Context, id base.LeaseID, keys bool
 	case err != nil:
 		return res, err
 	}
-	in, ok := m.Machine.Leases.Lookup(id)
+	in, ok := m.cfg.Machine.Leases.Lookup(id)
 	if !ok {
 		return res, errs.ErrLeaseNotFound
 	}
 	res.TTL, res.GrantedTTL = int64(left/time.Second), in.TTL
 	if keys {
-		all, _ := m.Machine.Leases.Keys(id)
+		all, _ := m.cfg.Machine.Leases.Keys(id)
 		res.Keys = slices.Grow(res.Keys, len(all))
 		for _, k := range all {
 			res.Keys = append(res.Keys, unsafe.Slice(unsafe.StringData(k), len(k))) // responses only read it
@@ -138,7 +139,7 @@ func (m *Manager) timeToLiveHere(ctx context.Context, id base.LeaseID, keys bool
 // LeaseTimeToLiveHere serves a request from a member that believes this member to be the leader. It returns
 // ErrNotPrimaryLessor if this member cannot prove its leadership.
 func (m *Manager) LeaseTimeToLiveHere(ctx context.Context, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error) {
-	ctx, cancel := m.Life.WithTimeout(ctx, m.RequestTimeout)
+	ctx, cancel := m.cfg.Life.WithTimeout(ctx, m.cfg.RequestTimeout)
 	defer cancel()
 	left, err := m.timeToLiveHere(ctx, id, keys)
 	return left, notProven(err)
@@ -160,15 +161,15 @@ func (m *Manager) LeaseLeases(ctx context.Context) (*pb.LeaseLeasesResponse, err
 	if err != nil {
 		return nil, err
 	}
-	res := &pb.LeaseLeasesResponse{Header: m.Header(m.Revision())}
+	res := &pb.LeaseLeasesResponse{Header: m.cfg.Header(m.cfg.Revision())}
 	ids := m.lessor.ByRemaining()
 	if ids == nil {
-		for _, in := range m.Machine.Leases.All() {
+		for _, in := range m.cfg.Machine.Leases.All() {
 			ids = append(ids, in.ID)
 		}
 	}
 	for _, id := range ids {
-		if err := m.Machine.MayReadLease(who, id); err != nil {
+		if err := m.cfg.Machine.MayReadLease(who, id); err != nil {
 			return nil, err
 		}
 		res.Leases = append(res.Leases, &pb.LeaseStatus{ID: int64(id)})

@@ -22,14 +22,14 @@ import (
 // MemberList lists the members.
 func (m *Manager) MemberList(ctx context.Context, r *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	if r.Linearizable {
-		if err := m.Member.Linearize(ctx); err != nil {
+		if err := m.cfg.Member.Linearize(ctx); err != nil {
 			return nil, err
 		}
 	}
-	if err := m.Callers.CheckKnown(ctx); err != nil {
+	if err := m.cfg.Callers.CheckKnown(ctx); err != nil {
 		return nil, err
 	}
-	return &pb.MemberListResponse{Header: m.header(), Members: pbMembers(m.Members.All())}, nil
+	return &pb.MemberListResponse{Header: m.header(), Members: pbMembers(m.cfg.Members.All())}, nil
 }
 
 // errAlone is returned by MemberAdd if Config.Alone is set.
@@ -49,13 +49,13 @@ func (m *Manager) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.Me
 	if err != nil {
 		return nil, errs.ErrMemberBadURLs
 	}
-	if err := m.Callers.CheckRoot(ctx); err != nil {
+	if err := m.cfg.Callers.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
-	if m.Alone {
+	if m.cfg.Alone {
 		return nil, errAlone
 	}
-	now := m.Clock.Now()
+	now := m.cfg.Clock.Now()
 	added := membership.Member{PeerURLs: urls.Strings(), IsLearner: r.IsLearner}
 	added.ID = membership.NewID(added.PeerURLs, "", &now)
 	typ := raftpb.ConfChangeAddNode
@@ -72,7 +72,7 @@ func (m *Manager) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.Me
 
 // MemberRemove removes a member permanently.
 func (m *Manager) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	if err := m.Callers.CheckRoot(ctx); err != nil {
+	if err := m.cfg.Callers.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
 	id := base.MemberID(r.ID)
@@ -86,11 +86,11 @@ func (m *Manager) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (
 // MemberUpdate changes the peer URLs of a member. It validates the URLs because etcd members accept a malformed URL
 // and then panic at every startup.
 func (m *Manager) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
-	if err := m.Callers.CheckRoot(ctx); err != nil {
+	if err := m.cfg.Callers.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
 	updated := membership.Member{ID: base.MemberID(r.ID), PeerURLs: r.PeerURLs}
-	current, known := m.Members.Get(updated.ID)
+	current, known := m.cfg.Members.Get(updated.ID)
 	// Many releases of etcd 3.5 replace this flag along with the URLs, and would list a learner as a voter.
 	updated.IsLearner = current.IsLearner
 	if known { // an unknown member is rejected later, as not found
@@ -119,15 +119,15 @@ func (m *Manager) Replace(ctx context.Context, old base.MemberID, learner member
 	if _, bad := config.ParseURLList(learner.PeerURLs); bad != nil {
 		return errs.ErrMemberBadURLs
 	}
-	voters := len(m.Members.Voters())
+	voters := len(m.cfg.Members.Voters())
 	unchanged := func() error { // detects another change that this change had to wait for
-		if len(m.Members.Voters()) != voters {
+		if len(m.cfg.Members.Voters()) != voters {
 			return errs.ErrUnhealthy
 		}
 		return nil
 	}
-	if m.Members.IsRemoved(old) {
-		if _, added := m.Members.Get(learner.ID); !added {
+	if m.cfg.Members.IsRemoved(old) {
+		if _, added := m.cfg.Members.Get(learner.ID); !added {
 			return errors.New("the member was removed, and does not add itself again")
 		}
 		return nil
@@ -172,15 +172,15 @@ func (m *Manager) change(
 		if err := m.checkLearners(ctx, cc); err != nil {
 			return nil, err
 		}
-		all, err := m.Member.ProposeChange(ctx, cc)
+		all, err := m.cfg.Member.ProposeChange(ctx, cc)
 		switch {
 		case err == nil:
-			m.Logger.Info("applied a configuration change through raft", zap.Stringer("local-member-id", m.ID),
+			m.cfg.Logger.Info("applied a configuration change through raft", zap.Stringer("local-member-id", m.cfg.ID),
 				zap.Stringer("raft-conf-change", typ), zap.Stringer("raft-conf-change-node-id", id))
 			return all, nil
 		case !errors.Is(err, replica.ErrConfPending):
 			return nil, err
-		case !m.Life.Sleep(ctx, changePause):
+		case !m.cfg.Life.Sleep(ctx, changePause):
 			return nil, cmp.Or(ctx.Err(), error(errs.ErrStopped))
 		}
 	}
@@ -192,10 +192,10 @@ func (m *Manager) checkLearners(ctx context.Context, cc *raftpb.ConfChange) erro
 	if cc.GetType() != raftpb.ConfChangeAddLearnerNode {
 		return nil
 	}
-	if m.Member.Linearize(ctx) != nil {
+	if m.cfg.Member.Linearize(ctx) != nil {
 		return ctx.Err() // otherwise the proposal waits for a leader, as in etcd
 	}
-	if _, err := m.Members.Validate(cc); errors.Is(err, errs.ErrTooManyLearners) {
+	if _, err := m.cfg.Members.Validate(cc); errors.Is(err, errs.ErrTooManyLearners) {
 		return err
 	}
 	return nil
@@ -204,9 +204,9 @@ func (m *Manager) checkLearners(ctx context.Context, cc *raftpb.ConfChange) erro
 // header returns a response header. Membership responses have no revision.
 func (m *Manager) header() *pb.ResponseHeader {
 	return &pb.ResponseHeader{
-		ClusterId: uint64(m.ClusterID),
-		MemberId:  uint64(m.ID),
-		RaftTerm:  uint64(m.Leader.Replica.State().Term),
+		ClusterId: uint64(m.cfg.ClusterID),
+		MemberId:  uint64(m.cfg.ID),
+		RaftTerm:  uint64(m.cfg.Leader.RaftTerm()),
 	}
 }
 

@@ -60,7 +60,7 @@ func TestChangeWaits(t *testing.T) {
 				got <- err
 			}()
 			<-other.proposed
-			c.end(cancel, m.Life, func() { close(rejected) })
+			c.end(cancel, m.cfg.Life, func() { close(rejected) })
 			for {
 				select {
 				case err := <-got:

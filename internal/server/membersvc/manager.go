@@ -79,7 +79,7 @@ type Metrics interface {
 
 // Manager changes the membership and reacts to applied changes. It is safe for concurrent use.
 type Manager struct {
-	Config
+	cfg       Config
 	installed chan struct{} // wakes Publish
 	leaving   chan bool     // tells Run to leave; true means immediately
 	removed   chan struct{}
@@ -88,61 +88,61 @@ type Manager struct {
 // New returns a Manager. It starts no goroutines.
 func New(cfg Config) *Manager {
 	return &Manager{
-		Config: cfg, installed: make(chan struct{}, 1), leaving: make(chan bool, 1), removed: make(chan struct{}),
+		cfg: cfg, installed: make(chan struct{}, 1), leaving: make(chan bool, 1), removed: make(chan struct{}),
 	}
 }
 
 // ConnectPeers connects this member to exactly the current members.
 func (m *Manager) ConnectPeers() {
 	others := map[base.MemberID][]string{}
-	for _, o := range m.Members.All() {
-		if o.ID != m.ID {
+	for _, o := range m.cfg.Members.All() {
+		if o.ID != m.cfg.ID {
 			others[o.ID] = o.PeerURLs
 		}
 	}
-	m.Peers.SetPeers(others)
+	m.cfg.Peers.SetPeers(others)
 }
 
 // Installed is called after a snapshot from another member was installed.
 func (m *Manager) Installed() {
 	m.ConnectPeers()
 	lifecycle.Signal(m.installed)
-	if m.Members.IsRemoved(m.ID) {
+	if m.cfg.Members.IsRemoved(m.cfg.ID) {
 		m.leave(false)
 	}
 }
 
 // Changed is called after a membership change was applied. Raft already knows about the change.
 func (m *Manager) Changed(res *state.Result) {
-	local := []zap.Field{zap.Stringer("cluster-id", m.ClusterID), zap.Stringer("local-member-id", m.ID)}
+	local := []zap.Field{zap.Stringer("cluster-id", m.cfg.ClusterID), zap.Stringer("local-member-id", m.cfg.ID)}
 	if res.Err != nil {
-		m.Logger.Warn("a configuration change was rejected when it was applied", append(local, zap.Error(res.Err))...)
+		m.cfg.Logger.Warn("a configuration change was rejected when it was applied", append(local, zap.Error(res.Err))...)
 		return
 	}
 	id, ch := base.MemberID(res.Conf.GetNodeId()), res.Change
-	self := id == m.ID
+	self := id == m.cfg.ID
 	switch {
 	case res.Conf.GetType() == raftpb.ConfChangeRemoveNode:
-		m.Logger.Info("removed member", append(local, zap.Stringer("removed-remote-peer-id", id))...)
+		m.cfg.Logger.Info("removed member", append(local, zap.Stringer("removed-remote-peer-id", id))...)
 		if self {
 			m.leave(false)
 		} else {
-			m.Peers.RemovePeer(id)
+			m.cfg.Peers.RemovePeer(id)
 		}
 	case res.Conf.GetType() == raftpb.ConfChangeUpdateNode:
-		m.Logger.Info(
+		m.cfg.Logger.Info(
 			"updated member",
 			append(local, zap.Stringer("updated-remote-peer-id", id), zap.Strings("updated-remote-peer-urls", ch.PeerURLs))...)
 		if !self {
-			m.Peers.UpdatePeer(id, ch.PeerURLs)
+			m.cfg.Peers.UpdatePeer(id, ch.PeerURLs)
 		}
 	case ch.IsPromote:
-		m.Logger.Info("promote member", append(local, zap.Stringer("promoted-member-id", id))...)
+		m.cfg.Logger.Info("promote member", append(local, zap.Stringer("promoted-member-id", id))...)
 	default:
-		m.Logger.Info("added member", append(local, zap.Stringer("added-peer-id", id),
+		m.cfg.Logger.Info("added member", append(local, zap.Stringer("added-peer-id", id),
 			zap.Strings("added-peer-peer-urls", ch.PeerURLs), zap.Bool("added-peer-is-learner", ch.IsLearner))...)
 		if !self {
-			m.Peers.AddPeer(id, ch.PeerURLs)
+			m.cfg.Peers.AddPeer(id, ch.PeerURLs)
 		}
 	}
 }
@@ -173,13 +173,13 @@ const leaveDelay = time.Second
 func (m *Manager) Run() {
 	select {
 	case atOnce := <-m.leaving:
-		if !atOnce && !m.Life.Sleep(m.Life.Context(), leaveDelay) {
+		if !atOnce && !m.cfg.Life.Sleep(m.cfg.Life.Context(), leaveDelay) {
 			return
 		}
-	case <-m.Life.Done():
+	case <-m.cfg.Life.Done():
 		return
 	}
-	m.Logger.Warn("server error", zap.Error(errRemoved))
-	m.Logger.Warn("data-dir used by this member must be removed")
+	m.cfg.Logger.Warn("server error", zap.Error(errRemoved))
+	m.cfg.Logger.Warn("data-dir used by this member must be removed")
 	close(m.removed)
 }

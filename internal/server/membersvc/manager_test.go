@@ -94,8 +94,8 @@ func TestRemoved(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				members := membership.NewStore(1)
 				m, _, clk := newFollower(members)
-				defer m.Life.Stop()
-				m.Life.Go("leaver", m.Run)
+				defer m.cfg.Life.Stop()
+				m.cfg.Life.Go("leaver", m.Run)
 				m.Installed() // it is still a member
 				members.Apply(raftpb.ConfChangeRemoveNode, membership.Change{Member: membership.Member{ID: ownID}})
 				removed := func() bool {
@@ -142,7 +142,7 @@ func TestPublishedInState(t *testing.T) {
 	}{{"m", "a", true}, {"", "", false}, {"m", "b", false}, {"n", "a", false}} {
 		members := membership.NewStore(1)
 		m, _, _ := newFollower(members)
-		m.ProposeAttributes, m.Name, m.ClientURLs = proposeSilently, "m", []string{"a"}
+		m.cfg.ProposeAttributes, m.cfg.Name, m.cfg.ClientURLs = proposeSilently, "m", []string{"a"}
 		members.Apply(
 			raftpb.ConfChangeAddNode,
 			membership.Change{Member: membership.Member{ID: ownID, Name: c.name, ClientURLs: []string{c.url}}},

@@ -34,18 +34,18 @@ func (m *Manager) Promote(ctx context.Context, id base.MemberID) ([]membership.M
 	all, err := m.promoteAsLeader(ctx, id)
 	switch {
 	case err == nil:
-		m.Metrics.PromoteSucceeded()
+		m.cfg.Metrics.PromoteSucceeded()
 		return all, nil
 	case !errors.Is(err, errs.ErrNotLeader):
-		m.Metrics.PromoteFailed(err.Error())
+		m.cfg.Metrics.PromoteFailed(err.Error())
 		return nil, err
 	}
-	err = m.Leader.Ask(ctx, 0, func(ctx context.Context, url string) (final bool, err error) {
+	err = m.cfg.Leader.Ask(ctx, 0, func(ctx context.Context, url string) (final bool, err error) {
 		if url == "" { // this member leads now
 			all, err = m.promoteAsLeader(ctx, id)
 			return !errors.Is(err, errs.ErrNotLeader), err
 		}
-		all, err = m.Peers.Promote(ctx, url, id, token)
+		all, err = m.cfg.Peers.Promote(ctx, url, id, token)
 		return err == nil || isResponse(err) && !errors.Is(err, errs.ErrTimeout), err
 	})
 	return all, err
@@ -53,10 +53,10 @@ func (m *Manager) Promote(ctx context.Context, id base.MemberID) ([]membership.M
 
 // promoteAsLeader returns ErrNotLeader when this member does not lead.
 func (m *Manager) promoteAsLeader(ctx context.Context, id base.MemberID) ([]membership.Member, error) {
-	if err := m.Callers.CheckRoot(ctx); err != nil {
+	if err := m.cfg.Callers.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
-	if err := m.Leader.CatchUp(ctx); err != nil {
+	if err := m.cfg.Leader.CatchUp(ctx); err != nil {
 		return nil, err
 	}
 	if err := m.checkLearner(ctx, id); err != nil {
@@ -73,7 +73,7 @@ func (m *Manager) promoteAsLeader(ctx context.Context, id base.MemberID) ([]memb
 
 // checkLearner checks that a member is healthy and has nearly all of the leader's log.
 func (m *Manager) checkLearner(ctx context.Context, id base.MemberID) error {
-	p, ok := m.Progress(ctx)
+	p, ok := m.cfg.Progress(ctx)
 	switch {
 	case !ok && ctx.Err() != nil:
 		return lifecycle.WaitError(ctx)
@@ -85,12 +85,12 @@ func (m *Manager) checkLearner(ctx context.Context, id base.MemberID) error {
 		return errs.ErrMemberNotFound
 	}
 	if learner.Impaired {
-		m.Logger.Error("rejecting promote learner: learner is not ready",
+		m.cfg.Logger.Error("rejecting promote learner: learner is not ready",
 			zap.String("reason", "the learner reports a problem; see its /readyz"))
 		return errs.ErrLearnerNotReady
 	}
-	if share := float64(learner.Match) / float64(p.Members[m.ID].Match); share < readyShare {
-		m.Logger.Error("rejecting promote learner: learner is not ready",
+	if share := float64(learner.Match) / float64(p.Members[m.cfg.ID].Match); share < readyShare {
+		m.cfg.Logger.Error("rejecting promote learner: learner is not ready",
 			zap.Float64("learner-ready-percent", share), zap.Float64("ready-percent-threshold", readyShare))
 		return errs.ErrLearnerNotReady
 	}

@@ -18,8 +18,8 @@ const publishPause = 100 * time.Millisecond
 // Attributes returns the request that publishes this member's name and client URLs.
 func (m *Manager) Attributes() *membershippb.ClusterMemberAttrSetRequest {
 	return &membershippb.ClusterMemberAttrSetRequest{
-		Member_ID:        uint64(m.ID),
-		MemberAttributes: &membershippb.Attributes{Name: membership.ValidName(m.Name), ClientUrls: m.ClientURLs},
+		Member_ID:        uint64(m.cfg.ID),
+		MemberAttributes: &membershippb.Attributes{Name: membership.ValidName(m.cfg.Name), ClientUrls: m.cfg.ClientURLs},
 	}
 }
 
@@ -28,30 +28,31 @@ func (m *Manager) Attributes() *membershippb.ClusterMemberAttrSetRequest {
 func (m *Manager) Publish() bool {
 	req := m.Attributes()
 	fields := []zap.Field{
-		zap.Stringer("local-member-id", m.ID),
+		zap.Stringer("local-member-id", m.cfg.ID),
 		// The attributes are formatted as in etcd.
-		zap.String("local-member-attributes", fmt.Sprintf("{Name:%s ClientURLs:%v}", m.Name, m.ClientURLs)),
+		zap.String("local-member-attributes", fmt.Sprintf("{Name:%s ClientURLs:%v}", m.cfg.Name, m.cfg.ClientURLs)),
 	}
 	for {
-		for changed := m.Leader.Changed(); !m.Leader.Known(); changed = m.Leader.Changed() {
+		for changed := m.cfg.Leader.Changed(); !m.cfg.Leader.Known(); changed = m.cfg.Leader.Changed() {
 			select {
 			case <-changed:
-			case <-m.Life.Done():
+			case <-m.cfg.Life.Done():
 				return false
 			}
 		}
 		err := m.publish(req)
 		if err == nil {
-			m.Logger.Info("published local member to cluster through raft",
-				append(fields, zap.Stringer("cluster-id", m.ClusterID), zap.Duration("publish-timeout", m.RequestTimeout))...)
+			m.cfg.Logger.Info("published local member to cluster through raft",
+				append(fields, zap.Stringer("cluster-id", m.cfg.ClusterID),
+					zap.Duration("publish-timeout", m.cfg.RequestTimeout))...)
 			return true
 		}
-		if m.Life.Stopping() {
+		if m.cfg.Life.Stopping() {
 			return false
 		}
-		m.Logger.Warn("failed to publish local member to cluster through raft",
-			append(fields, zap.Duration("publish-timeout", m.RequestTimeout), zap.Error(err))...)
-		if !m.Life.Sleep(m.Life.Context(), publishPause) {
+		m.cfg.Logger.Warn("failed to publish local member to cluster through raft",
+			append(fields, zap.Duration("publish-timeout", m.cfg.RequestTimeout), zap.Error(err))...)
+		if !m.cfg.Life.Sleep(m.cfg.Life.Context(), publishPause) {
 			return false
 		}
 	}
@@ -60,7 +61,7 @@ func (m *Manager) Publish() bool {
 // publish proposes the request. If this member installs a snapshot in the meantime, the entry may be part of
 // the snapshot and never be applied here, so publish then checks the member list instead.
 func (m *Manager) publish(req *membershippb.ClusterMemberAttrSetRequest) error {
-	ctx, cancel := context.WithCancel(m.Life.Context())
+	ctx, cancel := context.WithCancel(m.cfg.Life.Context())
 	defer cancel()
 	go func() {
 		select {
@@ -69,9 +70,9 @@ func (m *Manager) publish(req *membershippb.ClusterMemberAttrSetRequest) error {
 		case <-ctx.Done():
 		}
 	}()
-	err := m.ProposeAttributes(ctx, req)
-	if own, ok := m.Members.Get(m.ID); err != nil && ctx.Err() != nil && !m.Life.Stopping() && ok &&
-		own.Name == membership.ValidName(m.Name) && slices.Equal(own.ClientURLs, m.ClientURLs) {
+	err := m.cfg.ProposeAttributes(ctx, req)
+	if own, ok := m.cfg.Members.Get(m.cfg.ID); err != nil && ctx.Err() != nil && !m.cfg.Life.Stopping() && ok &&
+		own.Name == membership.ValidName(m.cfg.Name) && slices.Equal(own.ClientURLs, m.cfg.ClientURLs) {
 		return nil
 	}
 	return err

@@ -29,15 +29,15 @@ func started(ms []membership.Member) (n int) {
 
 // connected counts the members in ms that have been connected for healthInterval.
 func (m *Manager) connected(ms []membership.Member) int {
-	return m.Leader.Connected(ms, m.Clock.Now().Add(-healthInterval))
+	return m.cfg.Leader.Connected(ms, m.cfg.Clock.Now().Add(-healthInterval))
 }
 
 // checkAdd checks that there would be a quorum even before the new member has started.
 func (m *Manager) checkAdd(learner bool) error {
-	if !m.Strict {
+	if !m.cfg.Strict {
 		return nil
 	}
-	vs := m.Members.Voters()
+	vs := m.cfg.Members.Voters()
 	if !learner && !startedEnough(started(vs), len(vs)+1) {
 		return m.reject("member add", errs.ErrMemberNotEnoughStarted)
 	}
@@ -59,10 +59,10 @@ func startedEnough(started, size int) bool {
 // checkPromote checks that the started members form a quorum once the learner has a vote.
 // The learner itself counts as started.
 func (m *Manager) checkPromote() error {
-	if !m.Strict {
+	if !m.cfg.Strict {
 		return nil
 	}
-	vs := m.Members.Voters()
+	vs := m.cfg.Members.Voters()
 	if started(vs)+1 < membership.Quorum(len(vs)+1) {
 		return m.reject("member promote", errs.ErrMemberNotEnoughStarted)
 	}
@@ -72,14 +72,14 @@ func (m *Manager) checkPromote() error {
 // checkRemove checks that the remaining members have a quorum. Removing a learner or a member that is down
 // cannot hurt the quorum.
 func (m *Manager) checkRemove(id base.MemberID) error {
-	if !m.Strict {
+	if !m.cfg.Strict {
 		return nil
 	}
-	removed, known := m.Members.Get(id)
+	removed, known := m.cfg.Members.Get(id)
 	if known && removed.IsLearner {
 		return nil
 	}
-	vs := m.Members.Voters()
+	vs := m.cfg.Members.Voters()
 	remaining := make([]membership.Member, 0, len(vs))
 	for _, v := range vs {
 		if v.ID != id {
@@ -89,7 +89,7 @@ func (m *Manager) checkRemove(id base.MemberID) error {
 	if started(remaining) < membership.Quorum(len(remaining)) {
 		return m.reject("member remove", errs.ErrMemberNotEnoughStarted)
 	}
-	if !m.Leader.ConnectedSince(id, m.Clock.Now()) {
+	if !m.cfg.Leader.ConnectedSince(id, m.cfg.Clock.Now()) {
 		return nil
 	}
 	if m.connected(vs)-1 < 1+(len(vs)-1)/2 {
@@ -99,6 +99,6 @@ func (m *Manager) checkRemove(id base.MemberID) error {
 }
 
 func (m *Manager) reject(request string, why error) error {
-	m.Logger.Warn("rejecting "+request+" request", zap.Stringer("local-member-id", m.ID), zap.Error(why))
+	m.cfg.Logger.Warn("rejecting "+request+" request", zap.Stringer("local-member-id", m.cfg.ID), zap.Error(why))
 	return why
 }

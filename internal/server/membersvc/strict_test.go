@@ -133,7 +133,7 @@ func TestStrictReconfig(t *testing.T) {
 				if err := check(); !errors.Is(err, c.want) {
 					t.Errorf("with %v: %v, want %v", learners, err, c.want)
 				}
-				m.Strict = false
+				m.cfg.Strict = false
 				if err := check(); err != nil {
 					t.Errorf("with strict checks disabled: got error %v, want nil", err)
 				}

@@ -51,7 +51,7 @@ func (m *Manager) Measure() {
 
 func (m *Manager) measureDisk() {
 	before := m.free.Load()
-	free, err := m.FS.FreeBytes(m.Dir)
+	free, err := m.cfg.FS.FreeBytes(m.cfg.Dir)
 	if err != nil {
 		// The free space is unknown, so assume that there is enough. Writes to the logs will still report a full
 		// disk.
@@ -67,7 +67,7 @@ func (m *Manager) measureDisk() {
 // the space that the revision log is sure to have. The plenty result is true if there is more space than the
 // entries could need.
 func (m *Manager) FreeSpace() (bytes int64, plenty bool) {
-	bytes, full := m.Member.Log().FreeSpace()
+	bytes, full := m.cfg.Member.Log().FreeSpace()
 	free := m.free.Load()
 	switch {
 	case full:
@@ -96,7 +96,7 @@ func (m *Manager) Weight(data []byte) int64 {
 
 // tombstones returns the number of keys that are currently in the ranges.
 func (m *Manager) tombstones(ranges ...base.KeyRange) (keys int64) {
-	v := m.KV.View()
+	v := m.cfg.KV.View()
 	defer v.Release()
 	for _, r := range ranges {
 		n, err := v.Range(context.Background(), mvcc.RangeOptions{KeyRange: r, CountOnly: true})
@@ -117,11 +117,11 @@ func (m *Manager) DeletesFit(ranges ...base.KeyRange) error {
 	if keys <= 1 || keys*tombstoneBytes <= capacity {
 		return nil
 	}
-	now, last := m.Clock.Now().UnixNano(), m.rejectedDelete.Load()
+	now, last := m.cfg.Clock.Now().UnixNano(), m.rejectedDelete.Load()
 	if now-last < int64(fullDiskPause) || !m.rejectedDelete.CompareAndSwap(last, now) {
 		return errs.ErrNoSpace
 	}
-	m.Logger.Warn(
+	m.cfg.Logger.Warn(
 		"rejected a large delete because the disk has no space for its tombstones; "+
 			"delete fewer keys at a time, then compact",
 		zap.Int64("keys", keys),

@@ -52,29 +52,29 @@ func (f fullness) percent() int {
 
 // measureLog updates the size of the segments. It may be called from any goroutine.
 func (m *Manager) measureLog() {
-	sizes := m.Member.Log().Stats()
+	sizes := m.cfg.Member.Log().Stats()
 	m.used.Store(sizes.Bytes)
 	m.live.Store(sizes.LiveBytes)
-	if m.Quota <= 0 {
+	if m.cfg.Quota <= 0 {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	was := m.warned
-	m.warned = was.next(sizes.LiveBytes, m.Quota)
+	m.warned = was.next(sizes.LiveBytes, m.cfg.Quota)
 	if m.warned == was {
 		return
 	}
-	m.Metrics.QuotaWarning(m.warned.percent())
+	m.cfg.Metrics.QuotaWarning(m.warned.percent())
 	fields := []zap.Field{
 		zap.Int64("bytes-in-use", sizes.LiveBytes),
-		zap.Int64("quota-bytes", m.Quota),
-		zap.Int("percent-used", int(100*float64(sizes.LiveBytes)/float64(m.Quota))),
+		zap.Int64("quota-bytes", m.cfg.Quota),
+		zap.Int("percent-used", int(100*float64(sizes.LiveBytes)/float64(m.cfg.Quota))),
 		zap.Int("warning-percent", m.warned.percent()),
 	}
 	if m.warned > was {
-		m.Logger.Warn("the space quota is nearly used up; compact old revisions, or writes will be rejected", fields...)
+		m.cfg.Logger.Warn("the space quota is nearly used up; compact old revisions, or writes will be rejected", fields...)
 		return
 	}
-	m.Logger.Info("history was compacted; less of the space quota is used", fields...)
+	m.cfg.Logger.Info("history was compacted; less of the space quota is used", fields...)
 }

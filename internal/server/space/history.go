@@ -28,7 +28,7 @@ type history struct {
 // when the segments come near the quota: writes are more important.
 func (m *Manager) KeepHistory(ctx context.Context, from int64) (complete int64, err error) {
 	var kept int64
-	err = m.Member.OnApply(ctx, func() { kept = m.keepHistory(from) })
+	err = m.cfg.Member.OnApply(ctx, func() { kept = m.keepHistory(from) })
 	if err != nil {
 		return 0, err
 	}
@@ -39,7 +39,7 @@ func (m *Manager) KeepHistory(ctx context.Context, from int64) (complete int64, 
 // first. The argument is the result of HistoryFrom at the checkpoint that the member starts from.
 func (m *Manager) ResumeHistory(from int64) {
 	if from > 0 {
-		m.history.log, m.history.from = m.Member.Log(), from
+		m.history.log, m.history.from = m.cfg.Member.Log(), from
 	}
 	m.keepHistory(0)
 }
@@ -48,7 +48,7 @@ func (m *Manager) ResumeHistory(from int64) {
 func (m *Manager) HistoryFrom() int64 {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()
-	if m.history.log != m.Member.Log() {
+	if m.history.log != m.cfg.Member.Log() {
 		return 0
 	}
 	return max(m.history.from, 1)
@@ -69,8 +69,8 @@ func (m *Manager) keepHistory(from int64) int64 {
 	h := &m.history
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	complete := m.KV.CompactRevision() + 1 // only what is compacted can be missing
-	if log := m.Member.Log(); log != h.log {
+	complete := m.cfg.KV.CompactRevision() + 1 // only what is compacted can be missing
+	if log := m.cfg.Member.Log(); log != h.log {
 		h.log = log // this is the first call, or the state was replaced, or the history was dropped
 	} else {
 		complete = min(complete, h.from)
@@ -89,10 +89,10 @@ func (m *Manager) dropHistory() {
 		return
 	}
 	bytes, limit := h.log.HeldBytes(), min(maxHistoryBytes, m.free.Load()/10)
-	if bytes == 0 || bytes <= limit && crowding(m.used.Load(), m.Quota) == 0 {
+	if bytes == 0 || bytes <= limit && crowding(m.used.Load(), m.cfg.Quota) == 0 {
 		return
 	}
-	m.Logger.Info("compacted history is not kept any longer for the next backup: it takes too much space",
+	m.cfg.Logger.Info("compacted history is not kept any longer for the next backup: it takes too much space",
 		zap.Int64("bytes", bytes), zap.Int64("most", limit), zap.Int64("from-revision", h.from))
 	h.log.Hold(math.MaxInt64)
 	h.log = nil

@@ -38,7 +38,7 @@ func TestKeepHistory(t *testing.T) {
 	must(err)
 	defer kv.Close()
 	m := &Manager{
-		Config: Config{Member: &member{log: log}, KV: kv, Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop()},
+		cfg: Config{Member: &member{log: log}, KV: kv, Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop()},
 	}
 	m.free.Store(1 << 40)
 	// churn overwrites a key, compacts everything and reclaims space.

@@ -45,8 +45,8 @@ type Config struct {
 	Alarms      *alarm.Store
 	WAL         *wal.WAL
 	FS          vfs.FS
-	Dir         string // a directory on the disk of the revision log
-	Checkpoints Checkpoints
+	Dir         string      // a directory on the disk of the revision log
+	Checkpoints Checkpoints // may be set later with SetCheckpoints
 	Compactor   Compactor
 	// Ready is closed once the entries that were in the log at startup have been applied.
 	Ready <-chan struct{}
@@ -101,7 +101,7 @@ type Metrics interface {
 
 // Manager manages the space of a member.
 type Manager struct {
-	Config
+	cfg Config
 
 	reclaims  chan struct{} // wakes RunReclaim
 	overfull  chan struct{} // wakes RunAlarm
@@ -125,7 +125,7 @@ type Manager struct {
 // New returns a Manager for the recovered state.
 func New(cfg Config) *Manager {
 	m := &Manager{
-		Config:    cfg,
+		cfg:       cfg,
 		reclaims:  make(chan struct{}, 1),
 		overfull:  make(chan struct{}, 1),
 		rewriting: make(chan struct{}, 1),
@@ -134,6 +134,10 @@ func New(cfg Config) *Manager {
 	return m
 }
 
+// SetCheckpoints sets Config.Checkpoints, which cannot always exist before the Manager, because checkpoints need
+// free space. It must be called before the Manager is used.
+func (m *Manager) SetCheckpoints(c Checkpoints) { m.cfg.Checkpoints = c }
+
 // BatchApplied is called on the apply goroutine after each batch.
 func (m *Manager) BatchApplied(now time.Time) {
 	m.measureLog()
@@ -141,17 +145,21 @@ func (m *Manager) BatchApplied(now time.Time) {
 }
 
 // exceeds reports whether adding the given number of bytes to the live data would exceed the quota.
-func (m *Manager) exceeds(cost int64) bool { return m.Quota > 0 && m.live.Load()+cost >= m.Quota }
+func (m *Manager) exceeds(cost int64) bool {
+	return m.cfg.Quota > 0 && m.live.Load()+cost >= m.cfg.Quota
+}
 
 // crowded reports whether adding the given number of bytes to the segments would exceed the quota.
-func (m *Manager) crowded(cost int64) bool { return m.Quota > 0 && m.used.Load()+cost >= m.Quota }
+func (m *Manager) crowded(cost int64) bool {
+	return m.cfg.Quota > 0 && m.used.Load()+cost >= m.cfg.Quota
+}
 
 // OK returns an error while there is no space for the next file of either log.
 func (m *Manager) OK() error {
-	if err := m.Member.Log().SpaceOK(); err != nil {
+	if err := m.cfg.Member.Log().SpaceOK(); err != nil {
 		return fmt.Errorf("revision log: %w", err)
 	}
-	if err := m.WAL.SpaceOK(); err != nil {
+	if err := m.cfg.WAL.SpaceOK(); err != nil {
 		return fmt.Errorf("raft log: %w", err)
 	}
 	return nil
@@ -177,7 +185,7 @@ func (m *Manager) CheckQuota(ctx context.Context, cost int64) error {
 		return err
 	}
 	if m.exceeds(cost) {
-		if !m.Compactor.AwaitFor(ctx, compactPatience) {
+		if !m.cfg.Compactor.AwaitFor(ctx, compactPatience) {
 			return errs.ErrNoSpace // no alarm, because the compaction may free enough space
 		}
 		m.measureLog()
@@ -189,7 +197,7 @@ func (m *Manager) CheckQuota(ctx context.Context, cost int64) error {
 	if m.crowded(cost) && m.wasteful() {
 		m.reclaimed.Shut()
 		m.Reclaim()
-		m.Life.AwaitFor(ctx, &m.reclaimed, reclaimPatience)
+		m.cfg.Life.AwaitFor(ctx, &m.reclaimed, reclaimPatience)
 	}
 	return nil
 }
@@ -202,11 +210,11 @@ func (m *Manager) HasSpace(cost int64) bool { return m.OK() == nil && !m.crowded
 // compaction it returns false, because the size is not known yet. Entries that are replayed at startup raise
 // no alarm.
 func (m *Manager) Outgrown(res *state.Result) bool {
-	if res.Err != nil || res.Cost <= 0 || !m.exceeds(res.Cost) || m.Compactor.UnderWay() {
+	if res.Err != nil || res.Cost <= 0 || !m.exceeds(res.Cost) || m.cfg.Compactor.UnderWay() {
 		return false
 	}
 	select {
-	case <-m.Ready:
+	case <-m.cfg.Ready:
 		lifecycle.Signal(m.overfull)
 	default:
 	}
@@ -219,8 +227,8 @@ func (m *Manager) RunAlarm() {
 	for {
 		select {
 		case <-m.overfull:
-			m.raiseAlarm(m.Life.Context())
-		case <-m.Life.Done():
+			m.raiseAlarm(m.cfg.Life.Context())
+		case <-m.cfg.Life.Done():
 			return
 		}
 	}
@@ -228,19 +236,19 @@ func (m *Manager) RunAlarm() {
 
 // raiseAlarm proposes this member's NOSPACE alarm. All members reject writes until it is disarmed.
 func (m *Manager) raiseAlarm(ctx context.Context) {
-	own := alarm.Alarm{Member: m.ID, Kind: alarm.NoSpace}
-	for _, a := range m.Alarms.List(alarm.NoSpace) {
+	own := alarm.Alarm{Member: m.cfg.ID, Kind: alarm.NoSpace}
+	for _, a := range m.cfg.Alarms.List(alarm.NoSpace) {
 		if a == own {
 			return
 		}
 	}
-	m.Logger.Warn("space quota exceeded; raising the NOSPACE alarm: compact, then disarm it",
-		zap.Int64("bytes-in-use", m.live.Load()), zap.Int64("quota", m.Quota))
-	_, err := m.Member.Propose(caller.AsRoot(ctx), wire.KindAlarm, &pb.AlarmRequest{
+	m.cfg.Logger.Warn("space quota exceeded; raising the NOSPACE alarm: compact, then disarm it",
+		zap.Int64("bytes-in-use", m.live.Load()), zap.Int64("quota", m.cfg.Quota))
+	_, err := m.cfg.Member.Propose(caller.AsRoot(ctx), wire.KindAlarm, &pb.AlarmRequest{
 		Action: pb.AlarmRequest_ACTIVATE, MemberID: uint64(own.Member), Alarm: pb.AlarmType_NOSPACE,
 	})
 	if err != nil {
-		m.Logger.Warn("failed to raise the NOSPACE alarm", zap.Error(err))
+		m.cfg.Logger.Warn("failed to raise the NOSPACE alarm", zap.Error(err))
 	}
 }
 
@@ -250,23 +258,23 @@ func (m *Manager) raiseAlarm(ctx context.Context) {
 func (m *Manager) freeSpace(ctx context.Context, err error) error {
 	tried := func() bool {
 		last := m.rejectedWrites.Load()
-		return last != nil && m.Clock.Now().Sub(*last) < fullDiskPause
+		return last != nil && m.cfg.Clock.Now().Sub(*last) < fullDiskPause
 	}
 	if tried() {
 		return errs.ErrNoSpace
 	}
 	if errors.Is(err, vfs.ErrNoSpace) {
-		m.Checkpoints.AwaitSpace(ctx, checkpointPatience)
+		m.cfg.Checkpoints.AwaitSpace(ctx, checkpointPatience)
 		err = m.OK()
 		if err == nil {
 			return nil
 		}
 	}
 	if !tried() {
-		now := m.Clock.Now()
+		now := m.cfg.Clock.Now()
 		m.rejectedWrites.Store(&now)
-		m.DiskFull()
-		m.Logger.Warn("refusing writes: the disk is full; free some space and writes go on by themselves", zap.Error(err))
+		m.cfg.DiskFull()
+		m.cfg.Logger.Warn("refusing writes: the disk is full; free some space and writes go on by themselves", zap.Error(err))
 	}
 	return errs.ErrNoSpace
 }

@@ -47,7 +47,7 @@ func TestOutgrown(t *testing.T) {
 		{"applied again", 10, nil, false, make(chan struct{}), true, false},
 	} {
 		m := &Manager{
-			Config:   Config{Quota: 100, Compactor: compaction{underWay: c.underWay}, Ready: c.ready},
+			cfg:      Config{Quota: 100, Compactor: compaction{underWay: c.underWay}, Ready: c.ready},
 			overfull: make(chan struct{}, 1),
 		}
 		m.live.Store(90)
@@ -101,7 +101,7 @@ func TestFullDisk(t *testing.T) {
 		Member: f, Checkpoints: f, KV: kv, WAL: w, FS: disk, Dir: "revlog", DiskFull: func() { told++ },
 		Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop(),
 	})
-	defer m.Life.Stop()
+	defer m.cfg.Life.Stop()
 	must(m.CheckQuota(t.Context(), 1))
 	disk.SetQuota(disk.UsedBytes())
 	for m.OK() == nil {

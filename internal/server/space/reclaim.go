@@ -61,7 +61,7 @@ func (m *Manager) wasteful() bool {
 // rewrites.
 func (m *Manager) background() (share float64, limit func(int)) {
 	m.dropHistory()
-	free := 1 - crowding(m.used.Load(), m.Quota)
+	free := 1 - crowding(m.used.Load(), m.cfg.Quota)
 	if free == 0 {
 		return minDeadShare, nil // no limiter, because writes are waiting for the rewrite
 	}
@@ -71,28 +71,28 @@ func (m *Manager) background() (share float64, limit func(int)) {
 // RunReclaim rewrites segments with many dead records, both after each compaction and periodically. It
 // returns when Config.Life stops.
 func (m *Manager) RunReclaim() {
-	t := m.Clock.NewTicker(reclaimCheck)
+	t := m.cfg.Clock.NewTicker(reclaimCheck)
 	defer t.Stop()
 	for {
 		select {
 		case <-m.reclaims:
 		case <-t.C():
-		case <-m.Life.Done():
+		case <-m.cfg.Life.Done():
 			return
 		}
-		rewrote, err := m.rewrite(m.Life.Context(), m.background)
+		rewrote, err := m.rewrite(m.cfg.Life.Context(), m.background)
 		if err == nil && m.crowded(0) && m.wasteful() {
 			rewrote, err = m.rewriteActive(rewrote)
 		}
 		m.reclaimed.Open()
 		if err != nil && !errors.Is(err, context.Canceled) {
 			if !errors.Is(err, vfs.ErrNoSpace) {
-				m.Member.Failed(err)
+				m.cfg.Member.Failed(err)
 			}
-			m.Logger.Error("failed to reclaim space", zap.Error(err))
+			m.cfg.Logger.Error("failed to reclaim space", zap.Error(err))
 		}
 		if rewrote {
-			m.Checkpoints.Request()
+			m.cfg.Checkpoints.Request()
 		}
 	}
 }
@@ -101,11 +101,11 @@ func (m *Manager) RunReclaim() {
 // larger than the active segment, which cannot be rewritten until it is sealed.
 func (m *Manager) rewriteActive(before bool) (rewrote bool, err error) {
 	var rotated error
-	err = m.Member.OnApply(m.Life.Context(), func() { rotated = m.Member.Log().Rotate() })
+	err = m.cfg.Member.OnApply(m.cfg.Life.Context(), func() { rotated = m.cfg.Member.Log().Rotate() })
 	if err != nil || rotated != nil {
 		return before, nil // the next run tries again
 	}
-	rewrote, err = m.rewrite(m.Life.Context(), m.background)
+	rewrote, err = m.rewrite(m.cfg.Life.Context(), m.background)
 	return rewrote || before, err
 }
 
@@ -137,13 +137,13 @@ func (m *Manager) rewriteOne(ctx context.Context, share float64, limit func(int)
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
-	rewrote, err = m.Member.Log().Reclaim(ctx, share, limit)
+	rewrote, err = m.cfg.Member.Log().Reclaim(ctx, share, limit)
 	if errors.Is(err, vfs.ErrNoSpace) && m.oldFiles {
 		if err := m.deleteOldFiles(ctx); err != nil {
 			return false, err
 		}
 		m.oldFiles = false
-		rewrote, err = m.Member.Log().Reclaim(ctx, share, limit)
+		rewrote, err = m.cfg.Member.Log().Reclaim(ctx, share, limit)
 	}
 	m.oldFiles = m.oldFiles || rewrote
 	return rewrote, err
@@ -151,21 +151,21 @@ func (m *Manager) rewriteOne(ctx context.Context, share float64, limit func(int)
 
 // deleteOldFiles deletes the segments that were rewritten, unless a client still reads them.
 func (m *Manager) deleteOldFiles(ctx context.Context) error {
-	if err := m.KV.AwaitHashes(ctx); err != nil {
+	if err := m.cfg.KV.AwaitHashes(ctx); err != nil {
 		return err
 	}
-	return m.Checkpoints.Take(ctx, 1)
+	return m.cfg.Checkpoints.Take(ctx, 1)
 }
 
 // Defragment rewrites all segments with dead records now. Reads and writes continue.
 func (m *Manager) Defragment(ctx context.Context) error {
-	start, before := m.Clock.Now(), m.Member.Log().Stats()
-	path := zap.String("path", filepath.Dir(m.Dir))
-	m.Logger.Info("starting defragment")
-	m.Logger.Info("defragmenting", append([]zap.Field{path}, Sizes(before)...)...)
-	m.Metrics.Defragmenting(true)
-	defer m.Metrics.Defragmenting(false)
-	if err := m.Compactor.Await(ctx); err != nil {
+	start, before := m.cfg.Clock.Now(), m.cfg.Member.Log().Stats()
+	path := zap.String("path", filepath.Dir(m.cfg.Dir))
+	m.cfg.Logger.Info("starting defragment")
+	m.cfg.Logger.Info("defragmenting", append([]zap.Field{path}, Sizes(before)...)...)
+	m.cfg.Metrics.Defragmenting(true)
+	defer m.cfg.Metrics.Defragmenting(false)
+	if err := m.cfg.Compactor.Await(ctx); err != nil {
 		return err
 	}
 	err := m.defragment(ctx)
@@ -175,13 +175,13 @@ func (m *Manager) Defragment(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	took, after := m.Clock.Now().Sub(start), m.Member.Log().Stats()
+	took, after := m.cfg.Clock.Now().Sub(start), m.cfg.Member.Log().Stats()
 	m.measureLog()
-	m.Metrics.DefragDone(took)
-	m.Logger.Info("finished defragmenting directory", append(Sizes(after), path,
+	m.cfg.Metrics.DefragDone(took)
+	m.cfg.Logger.Info("finished defragmenting directory", append(Sizes(after), path,
 		zap.Int64("current-db-size-bytes-diff", after.Bytes-before.Bytes),
 		zap.Int64("current-db-size-in-use-bytes-diff", after.LiveBytes-before.LiveBytes), zap.Duration("took", took))...)
-	m.Logger.Info("finished defragment")
+	m.cfg.Logger.Info("finished defragment")
 	return nil
 }
 
@@ -189,7 +189,7 @@ func (m *Manager) Defragment(ctx context.Context) error {
 // does what is possible before it returns vfs.ErrNoSpace.
 func (m *Manager) defragment(ctx context.Context) error {
 	var rotated error
-	if err := m.Member.OnApply(ctx, func() { rotated = m.Member.Log().Rotate() }); err != nil {
+	if err := m.cfg.Member.OnApply(ctx, func() { rotated = m.cfg.Member.Log().Rotate() }); err != nil {
 		return err
 	}
 	if errors.Is(rotated, revlog.ErrRetired) {
@@ -206,7 +206,7 @@ func (m *Manager) defragment(ctx context.Context) error {
 	if rotated != nil || err != nil {
 		return errors.Join(rotated, err, m.deleteOldFiles(ctx))
 	}
-	return m.Checkpoints.Take(ctx, 1) // a file is deleted when no checkpoint needs it
+	return m.cfg.Checkpoints.Take(ctx, 1) // a file is deleted when no checkpoint needs it
 }
 
 // Sizes returns the log fields for the size of the revision log, with the names that etcd has for
@@ -224,15 +224,15 @@ func Sizes(st revlog.Stats) []zap.Field {
 // pauses the work to keep its rate below bytesPerS. On a disk that is slower than that, each pause is as long
 // as the work that preceded it.
 func (m *Manager) Limiter(bytesPerS int) func(int) {
-	owed, resumed := 0, m.Clock.Now()
+	owed, resumed := 0, m.cfg.Clock.Now()
 	return func(n int) {
 		owed += n
 		if owed < limiterBytes {
 			return
 		}
-		worked := min(m.Clock.Now().Sub(resumed), maxLimiterPause)
-		m.Life.Sleep(m.Life.Context(), max(worked, time.Duration(owed)*time.Second/time.Duration(bytesPerS)-worked))
-		owed, resumed = 0, m.Clock.Now()
+		worked := min(m.cfg.Clock.Now().Sub(resumed), maxLimiterPause)
+		m.cfg.Life.Sleep(m.cfg.Life.Context(), max(worked, time.Duration(owed)*time.Second/time.Duration(bytesPerS)-worked))
+		owed, resumed = 0, m.cfg.Clock.Now()
 	}
 }
 
@@ -240,9 +240,9 @@ func (m *Manager) Limiter(bytesPerS int) func(int) {
 // pauses.
 func (m *Manager) limiterWhileWritten(bytesPerS int) func(int) {
 	limit := m.Limiter(bytesPerS)
-	w := writes{seen: m.Member.Applied(), last: m.Clock.Now().Add(-limiterIdle)}
+	w := writes{seen: m.cfg.Member.Applied(), last: m.cfg.Clock.Now().Add(-limiterIdle)}
 	return func(n int) {
-		if w.goOn(m.Clock.Now(), m.Member.Applied()) {
+		if w.goOn(m.cfg.Clock.Now(), m.cfg.Member.Applied()) {
 			limit(n)
 		}
 	}

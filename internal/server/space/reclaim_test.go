@@ -32,7 +32,7 @@ func TestWritesGoOn(t *testing.T) {
 // newLimited returns a Manager whose limiters can be tested, and its clock.
 func newLimited() (*Manager, *fakeclock.Clock) {
 	clk := fakeclock.New(time.Unix(1000, 0))
-	return &Manager{Config: Config{Clock: clk, Life: lifecycle.New(clk)}}, clk
+	return &Manager{cfg: Config{Clock: clk, Life: lifecycle.New(clk)}}, clk
 }
 
 // rests runs f, advances the clock until f returns, and returns how long that took.
@@ -69,6 +69,6 @@ func TestLimiter(t *testing.T) {
 	if took := rests(clk, func() { limit(1 + reclaimBytesPerS - limiterBytes) }); took < time.Second {
 		t.Fatalf("the limiter passed a second's worth of bytes in %v, want at least 1s", took)
 	}
-	m.Life.Stop()
+	m.cfg.Life.Stop()
 	limit(10 * reclaimBytesPerS) // returns at once
 }

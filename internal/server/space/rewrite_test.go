@@ -77,7 +77,7 @@ func TestRewriteOnAFullDisk(t *testing.T) {
 		}
 		disk.SetQuota(disk.UsedBytes())
 		m := &Manager{
-			Config:    Config{Member: &member{log: log}, KV: kv, Checkpoints: releasing{kv: kv, log: log}, Logger: zap.NewNop()},
+			cfg:       Config{Member: &member{log: log}, KV: kv, Checkpoints: releasing{kv: kv, log: log}, Logger: zap.NewNop()},
 			rewriting: make(chan struct{}, 1),
 		}
 		var both sync.WaitGroup

@@ -15,7 +15,7 @@ import (
 
 // Downgrade checks, enables or cancels a downgrade of the cluster.
 func (m *Manager) Downgrade(ctx context.Context, r *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
-	err := m.Callers.CheckRoot(ctx)
+	err := m.cfg.Callers.CheckRoot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -27,7 +27,7 @@ func (m *Manager) Downgrade(ctx context.Context, r *pb.DowngradeRequest) (*pb.Do
 	case pb.DowngradeRequest_CANCEL:
 		// As in etcd, a client is never told that canceling failed.
 		if err := m.cancel(ctx); err != nil {
-			m.Logger.Warn("failed to cancel downgrade", zap.Error(err))
+			m.cfg.Logger.Warn("failed to cancel downgrade", zap.Error(err))
 		}
 	default:
 		return nil, errs.ErrUnknownMethod
@@ -35,19 +35,19 @@ func (m *Manager) Downgrade(ctx context.Context, r *pb.DowngradeRequest) (*pb.Do
 	if err != nil {
 		return nil, err
 	}
-	h := m.Member.Header()
+	h := m.cfg.Member.Header()
 	return &pb.DowngradeResponse{
 		Header:  &pb.ResponseHeader{ClusterId: h.ClusterID, MemberId: h.MemberID, Revision: h.Revision, RaftTerm: h.RaftTerm},
-		Version: version.Cluster(m.Members.Version()),
+		Version: version.Cluster(m.cfg.Members.Version()),
 	}, nil
 }
 
 // IsDowngrading reports whether a downgrade is under way.
 func (m *Manager) IsDowngrading(ctx context.Context) (bool, error) {
-	if err := m.Member.Linearize(ctx); err != nil {
+	if err := m.cfg.Member.Linearize(ctx); err != nil {
 		return false, err
 	}
-	return m.Members.DowngradeJob().Enabled, nil
+	return m.cfg.Members.DowngradeJob().Enabled, nil
 }
 
 // validate checks that the cluster may be downgraded to a version now.
@@ -74,10 +74,10 @@ func (m *Manager) validate(ctx context.Context, to string) (*semver.Version, err
 func (m *Manager) enable(ctx context.Context, to string) error {
 	target, err := m.validate(ctx, to)
 	if err != nil {
-		m.Logger.Warn("reject downgrade request", zap.Error(err))
+		m.cfg.Logger.Warn("reject downgrade request", zap.Error(err))
 		return err
 	}
-	_, err = m.Member.Propose(
+	_, err = m.cfg.Member.Propose(
 		ctx,
 		wire.KindDowngradeInfoSet,
 		&membershippb.DowngradeInfoSetRequest{Enabled: true, Ver: target.String()},
@@ -93,13 +93,13 @@ func (m *Manager) cancel(ctx context.Context) error {
 	case !downgrading:
 		return errs.ErrNoInflightDowngrade
 	}
-	_, err = m.Member.Propose(ctx, wire.KindDowngradeInfoSet, &membershippb.DowngradeInfoSetRequest{})
+	_, err = m.cfg.Member.Propose(ctx, wire.KindDowngradeInfoSet, &membershippb.DowngradeInfoSetRequest{})
 	return err
 }
 
 // target returns the target version of the downgrade in progress, or nil if there is none.
 func (m *Manager) target() *semver.Version {
-	job := m.Members.DowngradeJob()
+	job := m.cfg.Members.DowngradeJob()
 	if !job.Enabled {
 		return nil
 	}
@@ -112,36 +112,36 @@ func (m *Manager) target() *semver.Version {
 
 // RunDowngrade ends a downgrade when every member runs the target version.
 func (m *Manager) RunDowngrade() {
-	if m.DowngradeCheck <= 0 {
+	if m.cfg.DowngradeCheck <= 0 {
 		return
 	}
-	t := m.Clock.NewTicker(m.DowngradeCheck)
+	t := m.cfg.Clock.NewTicker(m.cfg.DowngradeCheck)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C():
-		case <-m.Life.Done():
+		case <-m.cfg.Life.Done():
 			return
 		}
-		term, target := m.Leader.Term(), m.target()
+		term, target := m.cfg.Leader.Term(), m.target()
 		if term == 0 || target == nil || !m.allRun(*target) {
 			continue
 		}
-		m.Logger.Info("the cluster has been downgraded", zap.String("cluster-version", target.String()))
-		_, err := m.Member.ProposeAsLeader(
-			m.Life.Context(),
+		m.cfg.Logger.Info("the cluster has been downgraded", zap.String("cluster-version", target.String()))
+		_, err := m.cfg.Member.ProposeAsLeader(
+			m.cfg.Life.Context(),
 			term,
 			wire.KindDowngradeInfoSet,
 			&membershippb.DowngradeInfoSetRequest{},
 		)
 		if err != nil {
-			m.Logger.Warn("failed to cancel downgrade", zap.Error(err))
+			m.cfg.Logger.Warn("failed to cancel downgrade", zap.Error(err))
 		}
 	}
 }
 
 func (m *Manager) allRun(target semver.Version) bool {
-	for _, s := range m.servers(m.Life.Context()) {
+	for _, s := range m.servers(m.cfg.Life.Context()) {
 		if v, err := parse(s.version); err != nil || *v != target {
 			return false
 		}

@@ -82,7 +82,7 @@ const checkInterval = 4 * time.Second
 // Manager knows the versions of the cluster and of this member. All methods may be called
 // from any goroutine.
 type Manager struct {
-	Config
+	cfg     Config
 	own     *semver.Version // the version of this binary
 	storage atomic.Pointer[string]
 	capable atomic.Pointer[capability]
@@ -96,7 +96,7 @@ func New(cfg Config) *Manager {
 	if err != nil {
 		panic(fmt.Sprintf("the version of this program: %v", err))
 	}
-	m := &Manager{Config: cfg, own: own, elected: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+	m := &Manager{cfg: cfg, own: own, elected: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 	storage := cfg.Storage
 	if v := m.cluster(); v != nil && *v != version.V3_0 {
 		storage = v.String()
@@ -109,11 +109,11 @@ func New(cfg Config) *Manager {
 // All returns the versions of the program, the cluster and the storage. The latter two are
 // empty until the cluster version is decided.
 func (m *Manager) All() (server, cluster, storage string) {
-	cluster = m.Members.Version()
+	cluster = m.cfg.Members.Version()
 	if cluster != "" {
 		storage = m.Storage()
 	}
-	return m.Server, cluster, storage
+	return m.cfg.Server, cluster, storage
 }
 
 // Storage returns the storage version.
@@ -121,7 +121,7 @@ func (m *Manager) Storage() string { return *m.storage.Load() }
 
 // cluster returns the cluster version, or nil if it has not been decided yet.
 func (m *Manager) cluster() *semver.Version {
-	v, err := parse(m.Members.Version())
+	v, err := parse(m.cfg.Members.Version())
 	if err != nil {
 		return nil
 	}
@@ -137,7 +137,7 @@ func (m *Manager) Before37() bool {
 // IsCapable reports whether this program can serve requests at the present cluster
 // version. Every request calls it, so the result is cached until the version changes.
 func (m *Manager) IsCapable() bool {
-	now := m.Members.Version()
+	now := m.cfg.Members.Version()
 	c := m.capable.Load()
 	if c == nil || c.cluster != now {
 		v := m.cluster()
@@ -163,8 +163,8 @@ func (m *Manager) Understands(cluster string) bool {
 // Restored reports a cluster version that came from a checkpoint or snapshot rather than from the log.
 func (m *Manager) Restored() {
 	if v := m.cluster(); v != nil {
-		m.Logger.Info("set cluster version from store", zap.String("cluster-version", short(v)))
-		m.Metrics.ClusterVersion("", short(v))
+		m.cfg.Logger.Info("set cluster version from store", zap.String("cluster-version", short(v)))
+		m.cfg.Metrics.ClusterVersion("", short(v))
 	}
 }
 
@@ -187,18 +187,18 @@ func (m *Manager) Changed(before, now string) error {
 			short(v),
 		)
 	}
-	local := []zap.Field{zap.Stringer("cluster-id", m.ClusterID), zap.Stringer("local-member-id", m.ID)}
+	local := []zap.Field{zap.Stringer("cluster-id", m.cfg.ClusterID), zap.Stringer("local-member-id", m.cfg.ID)}
 	if before == "" {
-		m.Logger.Info("set initial cluster version", append(local, zap.String("cluster-version", short(v)))...)
+		m.cfg.Logger.Info("set initial cluster version", append(local, zap.String("cluster-version", short(v)))...)
 	} else {
-		m.Logger.Info(
+		m.cfg.Logger.Info(
 			"updated cluster version",
 			append(local, zap.String("from", version.Cluster(before)), zap.String("to", short(v)))...)
 	}
-	m.Logger.Info("enabled capabilities for version", zap.String("cluster-version", short(v)))
-	m.Metrics.ClusterVersion(version.Cluster(before), short(v))
+	m.cfg.Logger.Info("enabled capabilities for version", zap.String("cluster-version", short(v)))
+	m.cfg.Metrics.ClusterVersion(version.Cluster(before), short(v))
 	if was, err := parse(before); err == nil && v.LessThan(*was) {
-		m.RequestCheckpoint() // as etcd does, so that a restart replays no entry of the higher version
+		m.cfg.RequestCheckpoint() // as etcd does, so that a restart replays no entry of the higher version
 	}
 	lifecycle.Signal(m.changed)
 	return nil
@@ -206,16 +206,16 @@ func (m *Manager) Changed(before, now string) error {
 
 // Run decides the cluster version while this member leads.
 func (m *Manager) Run() {
-	t := m.Clock.NewTicker(checkInterval)
+	t := m.cfg.Clock.NewTicker(checkInterval)
 	defer t.Stop()
 	for {
 		select {
 		case <-m.elected:
 		case <-t.C():
-		case <-m.Life.Done():
+		case <-m.cfg.Life.Done():
 			return
 		}
-		if term := m.Leader.Term(); term != 0 {
+		if term := m.cfg.Leader.Term(); term != 0 {
 			m.update(term)
 		}
 	}
@@ -223,26 +223,26 @@ func (m *Manager) Run() {
 
 // update decides the cluster version as the leader of a term.
 func (m *Manager) update(term base.Term) {
-	lowest := m.lowest(m.servers(m.Life.Context()))
+	lowest := m.lowest(m.servers(m.cfg.Life.Context()))
 	present := m.cluster()
 	next, err := decide(present, lowest, m.target())
 	switch {
 	case err != nil:
-		m.Logger.Error("failed to monitor cluster version", zap.Error(err))
+		m.cfg.Logger.Error("failed to monitor cluster version", zap.Error(err))
 		return
 	case next == nil:
 		return
 	case present == nil:
-		m.Logger.Info("setting up initial cluster version using v3 API", zap.String("cluster-version", short(next)))
+		m.cfg.Logger.Info("setting up initial cluster version using v3 API", zap.String("cluster-version", short(next)))
 	default:
-		m.Logger.Info(
+		m.cfg.Logger.Info(
 			"updating cluster version using v3 API",
 			zap.String("from", short(present)),
 			zap.String("to", short(next)),
 		)
 	}
-	_, err = m.Member.ProposeAsLeader(
-		m.Life.Context(),
+	_, err = m.cfg.Member.ProposeAsLeader(
+		m.cfg.Life.Context(),
 		term,
 		wire.KindClusterVersionSet,
 		&membershippb.ClusterVersionSetRequest{Ver: next.String()},
@@ -251,10 +251,10 @@ func (m *Manager) update(term base.Term) {
 	case errors.Is(err, errs.ErrStopped):
 		return
 	case err != nil:
-		m.Logger.Warn("failed to update cluster version", zap.Error(err))
+		m.cfg.Logger.Warn("failed to update cluster version", zap.Error(err))
 		return
 	}
-	m.Logger.Info("cluster version is updated", zap.String("cluster-version", short(next)))
+	m.cfg.Logger.Info("cluster version is updated", zap.String("cluster-version", short(next)))
 }
 
 // serverVersion is the version of a member's binary, or empty if the member did not respond.
@@ -265,13 +265,13 @@ type serverVersion struct {
 
 // servers concurrently asks all members, including learners, for their server versions.
 func (m *Manager) servers(ctx context.Context) []serverVersion {
-	ctx, cancel := m.Life.WithTimeout(ctx, m.RequestTimeout)
+	ctx, cancel := m.cfg.Life.WithTimeout(ctx, m.cfg.RequestTimeout)
 	defer cancel()
-	all := m.Members.All()
+	all := m.cfg.Members.All()
 	got := make(chan serverVersion, len(all))
 	for _, other := range all {
-		if other.ID == m.ID {
-			got <- serverVersion{m.ID, m.Server}
+		if other.ID == m.cfg.ID {
+			got <- serverVersion{m.cfg.ID, m.cfg.Server}
 			continue
 		}
 		go func() { got <- serverVersion{other.ID, m.ask(ctx, other)} }()
@@ -285,11 +285,11 @@ func (m *Manager) servers(ctx context.Context) []serverVersion {
 
 func (m *Manager) ask(ctx context.Context, other membership.Member) string {
 	for _, url := range other.PeerURLs {
-		v, err := m.Peers.Version(ctx, url)
+		v, err := m.cfg.Peers.Version(ctx, url)
 		if err == nil {
 			return v.Server
 		}
-		m.Logger.Warn(
+		m.cfg.Logger.Warn(
 			"failed to get version",
 			zap.Stringer("remote-member-id", other.ID),
 			zap.String("address", url),
@@ -307,12 +307,12 @@ func (m *Manager) lowest(all []serverVersion) (lowest *semver.Version) {
 		}
 		v, err := parse(s.version)
 		if err != nil {
-			m.Logger.Warn("failed to parse server version of remote member",
+			m.cfg.Logger.Warn("failed to parse server version of remote member",
 				zap.Stringer("remote-member-id", s.id), zap.String("remote-member-version", s.version), zap.Error(err))
 			return nil
 		}
 		if m.own.LessThan(*v) {
-			m.Logger.Warn("leader found higher-versioned member", zap.String("local-member-version", m.Server),
+			m.cfg.Logger.Warn("leader found higher-versioned member", zap.String("local-member-version", m.cfg.Server),
 				zap.Stringer("remote-member-id", s.id), zap.String("remote-member-version", s.version))
 		}
 		if lowest == nil || v.LessThan(*lowest) {
@@ -324,7 +324,7 @@ func (m *Manager) lowest(all []serverVersion) (lowest *semver.Version) {
 
 // RunStorage makes the storage version follow the cluster version.
 func (m *Manager) RunStorage() {
-	t := m.Clock.NewTicker(checkInterval)
+	t := m.cfg.Clock.NewTicker(checkInterval)
 	defer t.Stop()
 	for {
 		m.hideLogStart()
@@ -332,7 +332,7 @@ func (m *Manager) RunStorage() {
 		select {
 		case <-m.changed:
 		case <-t.C():
-		case <-m.Life.Done():
+		case <-m.cfg.Life.Done():
 			return
 		}
 	}
@@ -347,9 +347,9 @@ func (m *Manager) hideLogStart() {
 	if v == nil || *v != below(m.own) {
 		return
 	}
-	err := m.CompactLog(2)
-	if err != nil && m.Life.Context().Err() == nil {
-		m.Logger.Warn("failed to compact the start of the raft log; will retry", zap.Error(err))
+	err := m.cfg.CompactLog(2)
+	if err != nil && m.cfg.Life.Context().Err() == nil {
+		m.cfg.Logger.Warn("failed to compact the start of the raft log; will retry", zap.Error(err))
 	}
 }
 
@@ -361,14 +361,14 @@ func (m *Manager) updateStorage() {
 	if v == nil || *v == version.V3_0 || v.String() == was {
 		return
 	}
-	m.Logger.Info(
+	m.cfg.Logger.Info(
 		"cluster version differs from storage version.",
 		zap.String("cluster-version", v.String()),
 		zap.String("storage-version", was),
 	)
 	if old, err := parse(was); err == nil && v.LessThan(*old) {
-		if err := m.Checkpoint(m.Life.Context()); err != nil {
-			m.Logger.Warn(
+		if err := m.cfg.Checkpoint(m.cfg.Life.Context()); err != nil {
+			m.cfg.Logger.Warn(
 				"failed to update storage version; it is tried again",
 				zap.String("cluster-version", v.String()),
 				zap.Error(err),
@@ -378,12 +378,12 @@ func (m *Manager) updateStorage() {
 	}
 	now := v.String()
 	m.storage.Store(&now)
-	m.Logger.Info("updated storage version", zap.String("new-storage-version", now))
-	if job := m.Members.DowngradeJob(); job.Enabled {
-		m.Logger.Info(
+	m.cfg.Logger.Info("updated storage version", zap.String("new-storage-version", now))
+	if job := m.cfg.Members.DowngradeJob(); job.Enabled {
+		m.cfg.Logger.Info(
 			"The server is ready to downgrade",
 			zap.String("target-version", job.Target),
-			zap.String("server-version", m.Server),
+			zap.String("server-version", m.cfg.Server),
 		)
 	}
 }

@@ -126,25 +126,25 @@ func LongestPause(s cron.Schedule, now time.Time) (longest time.Duration) {
 
 // nextBase returns when the next base is due, given the time of the last one.
 func (m *Manager) nextBase(last time.Time) time.Time {
-	if m.Schedule != nil {
-		return m.Schedule.Next(last.UTC())
+	if m.cfg.Schedule != nil {
+		return m.cfg.Schedule.Next(last.UTC())
 	}
-	return last.Add(m.Retention.Interval)
+	return last.Add(m.cfg.Retention.Interval)
 }
 
 // baseDue reports whether a base should start now.
 func (d *duty) baseDue() bool {
-	now := d.Clock.Now()
+	now := d.cfg.Clock.Now()
 	switch {
 	case d.baseRequested():
 		return true
 	case d.baseRetry.waiting(now):
 		return false
-	case d.base == nil, d.offChain, d.LogInterval > 0 && !d.linked:
+	case d.base == nil, d.offChain, d.cfg.LogInterval > 0 && !d.linked:
 		return true
 	}
 	taken := d.base.Taken.Time()
-	clockWentBack := d.nextBase(now).Before(taken) || now.Sub(d.baseSeen) > d.Retention.Interval+time.Minute
+	clockWentBack := d.nextBase(now).Before(taken) || now.Sub(d.baseSeen) > d.cfg.Retention.Interval+time.Minute
 	return !now.Before(d.nextBase(taken)) || clockWentBack
 }
 
@@ -152,7 +152,7 @@ func (d *duty) baseDue() bool {
 // releases the view.
 func (d *duty) startBase(ctx context.Context, s *snapshot) error {
 	position, startsChain := d.tip, !d.linked
-	if startsChain && d.LogInterval > 0 {
+	if startsChain && d.cfg.LogInterval > 0 {
 		if _, err := d.release(ctx, s.view.Revision()); err != nil {
 			return err
 		}
@@ -196,7 +196,7 @@ func (d *duty) acceptLoss(ctx context.Context) error {
 	if err := d.writer.AcceptLoss(ctx); err != nil {
 		return d.counted("heartbeat", err)
 	}
-	d.Logger.Warn("the operator has accepted the loss of any missing backups", zap.Stringer("repository", d.repo))
+	d.cfg.Logger.Warn("the operator has accepted the loss of any missing backups", zap.Stringer("repository", d.repo))
 	return nil
 }
 
@@ -206,20 +206,20 @@ func (d *duty) finishBase(b *backup.Base, keys *backup.Digester, err error) {
 		return // The next inspection reports this, and the error must not outlast the return of the backups.
 	}
 	d.update(func() { d.mu.baseErr = err })
-	pause := d.baseRetry.note(d.Clock.Now(), err)
+	pause := d.baseRetry.note(d.cfg.Clock.Now(), err)
 	if err != nil {
 		d.wrongData = errors.Is(err, errWrongData)
 		d.warn(err, pause)
 		return
 	}
-	d.base, d.offChain, d.baseSeen = b, false, d.Clock.Now()
+	d.base, d.offChain, d.baseSeen = b, false, d.cfg.Clock.Now()
 	d.cleaned = time.Time{}
 	clear(d.stores[:])
 	if keys != nil {
 		d.tip, d.current = b.Position, b.Position.Time.Time()
 		d.setOwn(known{d.generation, d.tip})
 	}
-	if keys != nil && d.LogInterval > 0 {
+	if keys != nil && d.cfg.LogInterval > 0 {
 		d.linked, d.keys, d.keysRevision = true, keys, d.tip.Revision
 	}
 	d.publish()
@@ -230,7 +230,7 @@ var errWrongData = errors.New("this member's data differs from the majority's, s
 
 // compare compares the members' data at a revision, and returns errWrongData if this member is in the minority.
 func (m *Manager) compare(ctx context.Context, revision int64) (hashcheck.Agreement, error) {
-	members, err := m.Server.HashCheck.CompareAt(ctx, revision)
+	members, err := m.cfg.Hashes.CompareAt(ctx, revision)
 	if err == nil && members.Minority {
 		err = errWrongData
 	}
@@ -253,13 +253,13 @@ func (d *duty) writeBase(
 	}
 	state := &transfer.State{Checkpoint: s.checkpoint, Records: s.view.Records}
 	b, err := d.writer.WriteBase(ctx, info, func(w io.Writer) error {
-		return d.Server.CatchUp.WriteDB(ctx, w, transfer.DBOptions{StorageVersion: d.Server.Versions.Storage()}, state)
+		return d.cfg.WriteDB(ctx, w, state)
 	})
 	if err != nil {
 		return nil, d.counted("base", err)
 	}
-	took := d.Clock.Now().Sub(s.time)
-	d.Logger.Info("backed up the whole state",
+	took := d.cfg.Clock.Now().Sub(s.time)
+	d.cfg.Logger.Info("backed up the whole state",
 		zap.String("base", b.Name), zap.Int64("revision", position.Revision), zap.Int64("bytes", b.StoredBytes),
 		zap.Int("equal-members", members.Equal), zap.Int("members", members.Members), zap.Duration("took", took))
 	d.update(func() {
@@ -272,19 +272,19 @@ func (d *duty) writeBase(
 // startCleanup starts merging log files and removing old backups. A failure is not fatal, because some stores lock
 // objects against deletion for a while. BackupStatus reports it.
 func (d *duty) startCleanup(ctx context.Context) {
-	d.cleaned = d.Clock.Now()
+	d.cleaned = d.cfg.Clock.Now()
 	d.startTask(ctx, func(ctx context.Context) func() {
 		_, mergeErr := d.writer.Merge(ctx)
 		removed, expireErr := d.writer.Expire(ctx)
 		if removed != (backup.Removed{}) {
-			d.Logger.Info("removed old backups", zap.Int("bases", removed.Bases), zap.Int("log-files", removed.Logs))
+			d.cfg.Logger.Info("removed old backups", zap.Int("bases", removed.Bases), zap.Int("log-files", removed.Logs))
 		}
 		if ctx.Err() != nil {
 			return func() {}
 		}
 		err := errors.Join(d.counted("merge", mergeErr), d.counted("delete", expireErr))
 		if err != nil {
-			d.Logger.Warn("cannot remove old backups; trying again each hour",
+			d.cfg.Logger.Warn("cannot remove old backups; trying again each hour",
 				zap.Stringer("repository", d.repo), zap.Error(err))
 		}
 		return func() { d.update(func() { d.mu.cleanupErr = err }) }

@@ -52,12 +52,12 @@ type snapshot struct {
 
 // capture returns the current state. The caller releases its view.
 func (m *Manager) capture(ctx context.Context) (*snapshot, error) {
-	ck, v, err := m.Server.Capture(ctx)
+	ck, v, err := m.cfg.Member.Capture(ctx)
 	if err != nil {
 		return nil, err
 	}
 	m.noteRevision()
-	return &snapshot{ck, v, m.marks.list(), m.Clock.Now()}, nil
+	return &snapshot{ck, v, m.marks.list(), m.cfg.Clock.Now()}, nil
 }
 
 // position returns the position of a snapshot, given the digest of its keys.
@@ -79,7 +79,7 @@ func (d *duty) step(ctx context.Context) error {
 		}
 	}
 	wantsBase := d.task == nil && d.baseDue()
-	wantsLog := d.linked && d.elapsed(d.logged, d.LogInterval)
+	wantsLog := d.linked && d.elapsed(d.logged, d.cfg.LogInterval)
 	if wantsBase || wantsLog {
 		if err := d.save(ctx, wantsBase); err != nil {
 			return err
@@ -97,7 +97,7 @@ func (d *duty) step(ctx context.Context) error {
 		if err := d.counted("heartbeat", d.writer.Heartbeat(ctx, d.current)); err != nil {
 			return err
 		}
-		d.beat = d.Clock.Now()
+		d.beat = d.cfg.Clock.Now()
 	}
 	if d.task == nil && d.base != nil && d.elapsed(d.cleaned, cleanupPause) {
 		d.startCleanup(ctx)
@@ -108,7 +108,7 @@ func (d *duty) step(ctx context.Context) error {
 // save captures the state, brings the log up to it, and starts a base there if one is wanted.
 func (d *duty) save(ctx context.Context, wantsBase bool) error {
 	// The capture includes every write that was acknowledged before this time.
-	start := d.Clock.Now()
+	start := d.cfg.Clock.Now()
 	if err := d.confirmDuty(ctx); err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (d *duty) extend(ctx context.Context, s *snapshot, exact bool) error {
 	}
 	d.tip, d.stores = segment.To, stores
 	d.setOwn(known{d.generation, d.tip})
-	took := d.Clock.Now().Sub(s.time)
+	took := d.cfg.Clock.Now().Sub(s.time)
 	d.update(func() {
 		d.mu.figures.Bytes += size
 		d.mu.figures.LogTook = took
@@ -217,7 +217,7 @@ func (d *duty) extend(ctx context.Context, s *snapshot, exact bool) error {
 
 // unlink gives up the chain, so that the next base starts a new one.
 func (d *duty) unlink() {
-	d.Logger.Warn(
+	d.cfg.Logger.Warn(
 		"changes were compacted before they could be saved: they are missing in the backups, and a new base follows",
 		zap.Int64("after-revision", d.tip.Revision), zap.Stringer("since", d.tip.Time))
 	d.linked, d.keys = false, nil
@@ -230,7 +230,7 @@ func (d *duty) inspect(ctx context.Context) (resigned bool, err error) {
 	if d.counted("list", err) != nil {
 		return false, err
 	}
-	d.inspected = d.Clock.Now()
+	d.inspected = d.cfg.Clock.Now()
 	d.observe(g)
 	last, _ := g.LastChain()
 	var changed bool
@@ -247,9 +247,9 @@ func (d *duty) inspect(ctx context.Context) (resigned bool, err error) {
 	}
 	switch {
 	case d.own().isBeyond(g):
-		d.Logger.Warn("the newest backups have disappeared or are damaged; saving the data again", revisions...)
+		d.cfg.Logger.Warn("the newest backups have disappeared or are damaged; saving the data again", revisions...)
 	case changed:
-		d.Logger.Info("the backups no longer end where this member left them; reading them again", revisions...)
+		d.cfg.Logger.Info("the backups no longer end where this member left them; reading them again", revisions...)
 	}
 	d.remember(d.generation) // This does nothing unless an earlier attempt failed.
 	if changed {
@@ -263,7 +263,7 @@ func (d *duty) inspect(ctx context.Context) (resigned bool, err error) {
 func (d *duty) observe(g *backup.Generation) {
 	last, _ := g.LastChain()
 	d.base = g.NewestBase()
-	d.offChain = d.base != nil && d.LogInterval > 0 && !slices.Contains(last.Bases, d.base)
+	d.offChain = d.base != nil && d.cfg.LogInterval > 0 && !slices.Contains(last.Bases, d.base)
 	if !d.linked && d.own().isBeyond(g) {
 		d.offChain = true
 	}

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"context"
 	"errors"
+	"io"
 	"sync"
 	"time"
 
@@ -14,7 +15,11 @@ import (
 	"keelson/internal/base/clock"
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/ops/backup"
-	"keelson/internal/server"
+	"keelson/internal/server/hashcheck"
+	"keelson/internal/state"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/state/transfer"
+	"keelson/internal/storage/checkpoint"
 	"keelson/internal/telemetry/observability"
 )
 
@@ -47,11 +52,53 @@ type Config struct {
 	Retention   backup.Retention
 
 	// OnDuty reports whether this member makes the backups. It does not block.
-	OnDuty  func() bool
-	Server  *server.Server
-	RaftLog RaftLog
-	Clock   clock.Clock
-	Logger  *zap.Logger
+	OnDuty func() bool
+	// Withdrawn reports whether this member turns clients away because of a problem. It does not block.
+	Withdrawn func() bool
+	// CheckRoot returns an error unless authentication is disabled or the caller has the root role.
+	CheckRoot func(context.Context) error
+	// WriteDB writes a captured state as an etcd database file.
+	WriteDB func(context.Context, io.Writer, *transfer.State) error
+
+	Machine    *state.Machine
+	Member     Member
+	Generation Generation
+	Hashes     Hashes
+	History    History
+	RaftLog    RaftLog
+	Clock      clock.Clock
+	Logger     *zap.Logger
+}
+
+// Member is the interface through which a Manager uses the member that it backs up.
+type Member interface {
+	// Ready is closed when the member has caught up after startup.
+	Ready() <-chan struct{}
+	HasLeader() bool
+	// HasFailed reports whether a storage error has stopped the member.
+	HasFailed() bool
+	// Linearize waits until everything that is committed now is applied here.
+	Linearize(ctx context.Context) error
+	// Capture returns the state as of the last applied entry. The caller releases the view.
+	Capture(ctx context.Context) (checkpoint.Checkpoint, *mvcc.View, error)
+}
+
+// Generation knows the generation of the cluster and starts a new one, as generation.Manager does.
+type Generation interface {
+	Current() base.Generation
+	Fork(ctx context.Context, from base.GenerationID, branchRevision int64) error
+}
+
+// Hashes compares the members' data, as hashcheck.Checker does.
+type Hashes interface {
+	CompareAt(ctx context.Context, rev int64) (hashcheck.Agreement, error)
+	Equality() hashcheck.Equality
+}
+
+// History keeps compacted changes on disk until they are backed up, as space.Manager does.
+type History interface {
+	KeepHistory(ctx context.Context, from int64) (complete int64, err error)
+	HistoryBytes() int64
 }
 
 // RaftLog reads the member's raft log, as wal.WAL does.
@@ -61,7 +108,7 @@ type RaftLog interface {
 
 // Manager makes the backups of a member. All methods may be called from any goroutine.
 type Manager struct {
-	Config
+	cfg     Config
 	repo    *backup.Repository
 	marks   marks
 	readers chan struct{} // holds a token for each call that is reading the store for a client
@@ -98,7 +145,7 @@ type Manager struct {
 // New returns a Manager.
 func New(cfg Config) *Manager {
 	m := &Manager{
-		Config: cfg, repo: backup.NewRepository(cfg.Store, cfg.Key), readers: make(chan struct{}, maxReaders),
+		cfg: cfg, repo: backup.NewRepository(cfg.Store, cfg.Key), readers: make(chan struct{}, maxReaders),
 		wake: make(chan struct{}, 1), flush: make(chan struct{}), stopped: make(chan struct{}),
 		retry: backoff{limit: maxChainPause}, baseRetry: backoff{limit: maxBasePause},
 		lookRetry: backoff{limit: maxChainPause},
@@ -106,6 +153,9 @@ func New(cfg Config) *Manager {
 	m.mu.figures.Failures = map[string]int64{}
 	return m
 }
+
+// Enabled reports whether there is a store for backups.
+func (m *Manager) Enabled() bool { return m.cfg.Store != nil }
 
 // Run makes backups until ctx ends. It needs a Store.
 func (m *Manager) Run(ctx context.Context) {
@@ -121,7 +171,7 @@ func (m *Manager) Run(ctx context.Context) {
 
 // every calls f at the given interval until ctx ends.
 func (m *Manager) every(ctx context.Context, interval time.Duration, f func()) {
-	t := m.Clock.NewTicker(interval)
+	t := m.cfg.Clock.NewTicker(interval)
 	defer t.Stop()
 	for {
 		select {
@@ -137,7 +187,7 @@ func (m *Manager) every(ctx context.Context, interval time.Duration, f func()) {
 func (m *Manager) keepChain(ctx context.Context) {
 	defer close(m.stopped)
 	defer m.resign()
-	t := m.Clock.NewTicker(tick)
+	t := m.cfg.Clock.NewTicker(tick)
 	defer t.Stop()
 	for {
 		select {
@@ -145,7 +195,7 @@ func (m *Manager) keepChain(ctx context.Context) {
 		case <-m.wake:
 		case <-m.flush:
 			if err := m.finish(ctx); err != nil {
-				m.Logger.Warn("the last changes could not be backed up before the shutdown", zap.Error(err))
+				m.cfg.Logger.Warn("the last changes could not be backed up before the shutdown", zap.Error(err))
 			}
 			return
 		case <-ctx.Done():
@@ -161,17 +211,17 @@ func (m *Manager) keepChain(ctx context.Context) {
 
 // unfit reports whether this member's data must not be backed up.
 func (m *Manager) unfit() bool {
-	return m.Server.HashCheck.Equality().Outvoted || m.Server.Health.Withdrawn()
+	return m.cfg.Hashes.Equality().Outvoted || m.cfg.Withdrawn()
 }
 
-func (m *Manager) mayWrite() bool { return m.OnDuty() && !m.unfit() }
+func (m *Manager) mayWrite() bool { return m.cfg.OnDuty() && !m.unfit() }
 
 // work does one step on duty, unless it is too soon after a failure.
 func (m *Manager) work(ctx context.Context) {
 	if m.duty != nil {
 		m.duty.collect()
 	}
-	if m.retry.waiting(m.Clock.Now()) && !m.baseRequested() {
+	if m.retry.waiting(m.cfg.Clock.Now()) && !m.baseRequested() {
 		return
 	}
 	err := m.step(ctx)
@@ -184,7 +234,7 @@ func (m *Manager) work(ctx context.Context) {
 	}
 	m.reminded = time.Time{}
 	m.update(func() { m.mu.chainErr = err })
-	pause := m.retry.note(m.Clock.Now(), err)
+	pause := m.retry.note(m.cfg.Clock.Now(), err)
 	if err != nil {
 		m.warn(err, pause)
 		notifyAll(m.takeRequests(), result{err: err})
@@ -200,8 +250,8 @@ func (m *Manager) reportVanished() {
 		m.mu.figures.Revision, m.mu.figures.Problems = 0, 1
 	})
 	if m.elapsed(m.reminded, vanishedReminder) {
-		m.reminded = m.Clock.Now()
-		m.Logger.Error("no backups are being made", zap.Stringer("repository", m.repo), zap.Error(errVanished))
+		m.reminded = m.cfg.Clock.Now()
+		m.cfg.Logger.Error("no backups are being made", zap.Stringer("repository", m.repo), zap.Error(errVanished))
 	}
 	// A request to accept the loss may have arrived after the attempt, in which case the next attempt serves it.
 	if !m.lossAccepted() {
@@ -227,13 +277,13 @@ func (m *Manager) inspectSoon() {
 // remember records that the generation is in the repository. A failure does not stop the backups, which matter most
 // when the member's own disk is failing.
 func (m *Manager) remember(id base.GenerationID) {
-	if err := m.Receipt.record(id); err != nil {
-		m.Logger.Warn("cannot record in the data directory that backups exist; trying again later", zap.Error(err))
+	if err := m.cfg.Receipt.record(id); err != nil {
+		m.cfg.Logger.Warn("cannot record in the data directory that backups exist; trying again later", zap.Error(err))
 	}
 }
 
 func (m *Manager) warn(err error, pause time.Duration) {
-	m.Logger.Warn("a backup failed; trying again",
+	m.cfg.Logger.Warn("a backup failed; trying again",
 		zap.Stringer("repository", m.repo), zap.Error(err), zap.Duration("after", pause))
 }
 
@@ -245,7 +295,7 @@ func (m *Manager) step(ctx context.Context) error {
 		}
 		m.wrongData = false
 	}
-	if m.duty != nil && m.duty.generation != m.Server.Generation.Current().ID {
+	if m.duty != nil && m.duty.generation != m.cfg.Generation.Current().ID {
 		m.resign()
 	}
 	if m.duty != nil {
@@ -265,7 +315,7 @@ func (m *Manager) resignIfLost(err error) bool {
 	if !errors.Is(err, backup.ErrGone) && !errors.Is(err, backup.ErrRewound) {
 		return false
 	}
-	m.Logger.Warn("backup files have disappeared; reading the repository again",
+	m.cfg.Logger.Warn("backup files have disappeared; reading the repository again",
 		zap.Stringer("repository", m.repo), zap.Error(err))
 	m.resign()
 	return true
@@ -284,10 +334,10 @@ func (m *Manager) resign() {
 // follow is the step of a member that is not on duty. It notes that backups exist, and releases the history that
 // has been saved meanwhile.
 func (m *Manager) follow(ctx context.Context) {
-	if m.duty != nil && !m.Server.HasLeader() {
+	if m.duty != nil && !m.cfg.Member.HasLeader() {
 		// The quorum may be lost for good, in which case nobody else will save the last changes.
 		if err := m.duty.saveRest(ctx); err != nil {
-			m.Logger.Warn("the last changes could not be backed up after the leader was lost", zap.Error(err))
+			m.cfg.Logger.Warn("the last changes could not be backed up after the leader was lost", zap.Error(err))
 		}
 	}
 	m.resign()
@@ -296,27 +346,27 @@ func (m *Manager) follow(ctx context.Context) {
 	m.baseRetry.reset()
 	m.update(func() { m.mu.chainErr, m.mu.baseErr, m.mu.recheckErr, m.mu.cleanupErr = nil, nil, nil, nil })
 
-	id := m.Server.Generation.Current().ID
-	wantsReceipt := !m.Receipt.isDurable(id) && !m.lookRetry.waiting(m.Clock.Now())
-	wantsRelease := m.LogInterval > 0 && m.elapsed(m.followed, followPause)
+	id := m.cfg.Generation.Current().ID
+	wantsReceipt := !m.cfg.Receipt.isDurable(id) && !m.lookRetry.waiting(m.cfg.Clock.Now())
+	wantsRelease := m.cfg.LogInterval > 0 && m.elapsed(m.followed, followPause)
 	if id == 0 || !wantsReceipt && !wantsRelease {
 		return
 	}
-	m.followed = m.Clock.Now()
+	m.followed = m.cfg.Clock.Now()
 	g, err := m.readLimited(ctx, id)
 	if err == nil && !g.Absent() {
 		m.remember(id)
 	}
-	if m.Receipt.isDurable(id) {
+	if m.cfg.Receipt.isDurable(id) {
 		m.lookRetry.reset()
 	} else {
-		m.lookRetry.extend(m.Clock.Now())
+		m.lookRetry.extend(m.cfg.Clock.Now())
 	}
 	if err != nil {
-		m.Logger.Warn("cannot read the backup repository", zap.Stringer("repository", m.repo), zap.Error(err))
+		m.cfg.Logger.Warn("cannot read the backup repository", zap.Stringer("repository", m.repo), zap.Error(err))
 		return
 	}
-	if last, ok := g.LastChain(); ok && m.LogInterval > 0 {
+	if last, ok := g.LastChain(); ok && m.cfg.LogInterval > 0 {
 		// The repository can be ahead of this member, or even belong to another history.
 		_, _ = m.release(ctx, min(last.End.Revision, m.revision())) // This fails only when the member stops.
 	}
@@ -330,7 +380,7 @@ func (m *Manager) readLimited(ctx context.Context, id base.GenerationID) (*backu
 }
 
 func (m *Manager) withTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
-	life := lifecycle.New(m.Clock)
+	life := lifecycle.New(m.cfg.Clock)
 	ctx, cancel := life.WithTimeout(ctx, d)
 	return ctx, func() {
 		cancel()
@@ -341,24 +391,24 @@ func (m *Manager) withTimeout(ctx context.Context, d time.Duration) (context.Con
 // release lets go of the history up to a revision, and reports whether this member has all later changes.
 func (m *Manager) release(ctx context.Context, saved int64) (complete bool, err error) {
 	m.marks.dropThrough(saved)
-	from, err := m.Server.Space.KeepHistory(ctx, saved+1)
+	from, err := m.cfg.History.KeepHistory(ctx, saved+1)
 	return from <= saved+1, err
 }
 
 // Flush saves the last changes and ends the backups. Call it before the server stops. It returns within
 // flushTimeout, even if the store hangs or there is no quorum.
 func (m *Manager) Flush() {
-	if m.Store == nil || m.Server.HasFailed() {
+	if m.cfg.Store == nil || m.cfg.Member.HasFailed() {
 		return
 	}
 	m.mu.Lock()
 	active := m.mu.active
 	m.mu.Unlock()
-	if !active && !m.OnDuty() {
+	if !active && !m.cfg.OnDuty() {
 		return
 	}
 	m.flushOnce.Do(func() { close(m.flush) })
-	t := m.Clock.NewTimer(flushTimeout)
+	t := m.cfg.Clock.NewTimer(flushTimeout)
 	defer t.Stop()
 	select {
 	case <-m.stopped:
@@ -368,10 +418,10 @@ func (m *Manager) Flush() {
 
 // finish saves the last changes and a heartbeat. Once this member has taken over, that needs no quorum.
 func (m *Manager) finish(ctx context.Context) error {
-	if m.unfit() || m.wrongData || m.LogInterval == 0 {
+	if m.unfit() || m.wrongData || m.cfg.LogInterval == 0 {
 		return nil
 	}
-	if m.duty == nil && !m.OnDuty() {
+	if m.duty == nil && !m.cfg.OnDuty() {
 		return nil
 	}
 	if m.duty == nil {
@@ -390,7 +440,7 @@ func (m *Manager) finish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if m.Server.HasLeader() && !m.OnDuty() {
+	if m.cfg.Member.HasLeader() && !m.cfg.OnDuty() {
 		return nil // The heartbeat belongs to the successor.
 	}
 	return d.writer.Heartbeat(ctx, d.current)
@@ -398,7 +448,7 @@ func (m *Manager) finish(ctx context.Context) error {
 
 // revision returns the current revision.
 func (m *Manager) revision() int64 {
-	v := m.Server.Machine().KV.View()
+	v := m.cfg.Machine.KV.View()
 	defer v.Release()
 	return v.Revision()
 }
@@ -407,18 +457,18 @@ func (m *Manager) revision() int64 {
 func (m *Manager) noteRevision() {
 	upToDate := false
 	select {
-	case <-m.Server.Ready():
-		upToDate = m.Server.HasLeader()
+	case <-m.cfg.Member.Ready():
+		upToDate = m.cfg.Member.HasLeader()
 	default:
 	}
 	revision := m.revision()
-	m.marks.note(revision, m.Clock.Now(), upToDate)
+	m.marks.note(revision, m.cfg.Clock.Now(), upToDate)
 }
 
 // elapsed reports whether d has passed since an earlier reading of the clock, or that reading is zero. It allows for
 // a tick that comes slightly early.
 func (m *Manager) elapsed(since time.Time, d time.Duration) bool {
-	passed := m.Clock.Now().Sub(since)
+	passed := m.cfg.Clock.Now().Sub(since)
 	return since.IsZero() || passed >= d-tick/2 || passed < 0
 }
 

@@ -73,7 +73,7 @@ func (m *Manager) BackupObjects(
 	if dir, _, _ := strings.Cut(r.Prefix, "/"); inGeneration(dir + "/name") {
 		listed = dir + "/"
 	}
-	objects, err := m.Store.List(ctx, listed)
+	objects, err := m.cfg.Store.List(ctx, listed)
 	if err != nil {
 		return storeError(err)
 	}
@@ -106,7 +106,7 @@ func (m *Manager) BackupRead(
 	if !inGeneration(r.Name) {
 		return errBadName
 	}
-	object, err := m.Store.Get(ctx, r.Name)
+	object, err := m.cfg.Store.Get(ctx, r.Name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return errs.New(errs.NotFound, "the backup repository has no such object")
 	}

@@ -29,14 +29,14 @@ type rechecker struct {
 
 func newRechecker(m *Manager) *rechecker {
 	// Starting from the time keeps a member that restarts often from always reading the same files.
-	return &rechecker{Manager: m, count: uint32(m.Clock.Now().Unix() / 60), rounds: maxRounds}
+	return &rechecker{Manager: m, count: uint32(m.cfg.Clock.Now().Unix() / 60), rounds: maxRounds}
 }
 
 // round reads the files that are new, and the share of the others whose turn it is.
 func (r *rechecker) round(ctx context.Context) {
 	r.count++
-	id := r.Server.Generation.Current().ID
-	if id == 0 || !r.OnDuty() {
+	id := r.cfg.Generation.Current().ID
+	if id == 0 || !r.cfg.OnDuty() {
 		r.seen = nil
 		return
 	}

@@ -39,10 +39,10 @@ const (
 
 // check returns an error if there are no automatic backups, or the caller does not have the role root.
 func (m *Manager) check(ctx context.Context) error {
-	if err := m.Server.Callers().CheckRoot(ctx); err != nil {
+	if err := m.cfg.CheckRoot(ctx); err != nil {
 		return err
 	}
-	if m.Store == nil {
+	if m.cfg.Store == nil {
 		return errOff
 	}
 	return nil
@@ -75,14 +75,14 @@ func (r report) note(format string, args ...any) {
 // status describes the repository as it is now.
 func (m *Manager) status(ctx context.Context) *keelsonv1.BackupStatusResponse {
 	r := report{&keelsonv1.BackupStatusResponse{
-		MemberId: uint64(m.MemberID), OnDuty: m.OnDuty(), Url: m.Store.String(),
-		PinnedBytes: m.Server.Space.HistoryBytes(), LogsChanges: m.LogInterval > 0,
+		MemberId: uint64(m.cfg.MemberID), OnDuty: m.cfg.OnDuty(), Url: m.cfg.Store.String(),
+		PinnedBytes: m.cfg.History.HistoryBytes(), LogsChanges: m.cfg.LogInterval > 0,
 	}}
-	if m.Key != nil {
+	if m.cfg.Key != nil {
 		r.Recipients = 1
 	}
 	m.describeMember(r)
-	id := m.Server.Generation.Current().ID
+	id := m.cfg.Generation.Current().ID
 	if id == 0 {
 		r.Problems = []string{errNoGeneration.Error()}
 		return r.BackupStatusResponse
@@ -93,7 +93,7 @@ func (m *Manager) status(ctx context.Context) *keelsonv1.BackupStatusResponse {
 	ctx, cancel := m.withTimeout(ctx, readTimeout)
 	defer cancel()
 	// These are read before the repository, which must then be at least as far.
-	own, stored := m.own(), m.Receipt.has(id)
+	own, stored := m.own(), m.cfg.Receipt.has(id)
 	g, err := m.repo.Generation(ctx, id)
 	if err != nil {
 		r.Error = cmp.Or(r.Error, err.Error())
@@ -122,7 +122,7 @@ func (m *Manager) describeMember(r report) {
 	failed, recheck, cleanup := cmp.Or(m.mu.chainErr, m.mu.baseErr), m.mu.recheckErr, m.mu.cleanupErr
 	m.mu.Unlock()
 	switch {
-	case !m.Server.HasLeader():
+	case !m.cfg.Member.HasLeader():
 		r.problem("no member is making backups, because this member knows of no leader")
 	case r.OnDuty && m.unfit():
 		r.problem("no member is making backups, because the responsible member has withdrawn or has wrong data")
@@ -150,7 +150,7 @@ func (m *Manager) describeChain(r report, g *backup.Generation) {
 	if g.Unverified {
 		r.problem("the backups are signed, but this member has no --backup-key")
 	}
-	b, now := g.NewestBase(), m.Clock.Now()
+	b, now := g.NewestBase(), m.cfg.Clock.Now()
 	r.BaseRevision, r.BaseUnixMs, r.BaseBytes = b.Position.Revision, int64(b.Taken), b.StoredBytes
 	r.Verified, r.EqualMembers, r.Members = []string{"upload", "content"}, int32(b.EqualMembers), int32(b.Members)
 	if b.EqualMembers == b.Members {
@@ -171,10 +171,10 @@ func (m *Manager) describeChain(r report, g *backup.Generation) {
 	})
 	r.Latest, r.LogRevision = g.PointAt(last.End).String(), last.End.Revision
 	r.LogUnixMs, r.OldestUnixMs = until.UnixMilli(), int64(g.Since())
-	if m.LogInterval == 0 {
+	if m.cfg.LogInterval == 0 {
 		return
 	}
-	limit := 3*m.LogInterval + lagMargin
+	limit := 3*m.cfg.LogInterval + lagMargin
 	unsaved, ok := m.marks.firstAfter(last.End.Revision)
 	if ok && now.Sub(unsaved) > limit || now.Sub(until) > limit+backup.HeartbeatInterval {
 		r.problem("the log is behind: changes since %s are not backed up", backup.FormatTime(until))
@@ -203,7 +203,7 @@ func describeDamage(r report, g *backup.Generation) {
 // describeOthers says what a restore of the latest state would do, which also depends on the other generations.
 func (m *Manager) describeOthers(ctx context.Context, r report, g *backup.Generation) {
 	own := &backup.Catalog{Generations: []*backup.Generation{g}}
-	if _, err := m.repo.Resolve(ctx, own, backup.Selector{}, m.Clock.Now()); err != nil {
+	if _, err := m.repo.Resolve(ctx, own, backup.Selector{}, m.cfg.Clock.Now()); err != nil {
 		if len(r.Problems) == 0 {
 			r.problem("%v", err)
 		}
@@ -217,7 +217,7 @@ func (m *Manager) describeOthers(ctx context.Context, r report, g *backup.Genera
 		r.note("the other generations in the repository cannot be read: %v", err)
 		return
 	}
-	latest, err := m.repo.Resolve(ctx, c, backup.Selector{}, m.Clock.Now())
+	latest, err := m.repo.Resolve(ctx, c, backup.Selector{}, m.cfg.Clock.Now())
 	if len(c.Generations) > 1 && (err != nil || latest.Generation != g.ID) {
 		r.note("`latest` is ambiguous, because the repository has other generations too; see `etcdctl backup list`")
 	}
@@ -228,7 +228,7 @@ func (m *Manager) BackupNow(ctx context.Context, r *keelsonv1.BackupNowRequest) 
 	if err := m.check(ctx); err != nil {
 		return nil, err
 	}
-	if !m.OnDuty() {
+	if !m.cfg.OnDuty() {
 		return nil, errNotOnDuty
 	}
 	if m.unfit() {
@@ -248,7 +248,7 @@ func (m *Manager) BackupNow(ctx context.Context, r *keelsonv1.BackupNowRequest) 
 		return nil, errBusy
 	}
 	lifecycle.Signal(m.wake)
-	out := &keelsonv1.BackupNowResponse{MemberId: uint64(m.MemberID)}
+	out := &keelsonv1.BackupNowResponse{MemberId: uint64(m.cfg.MemberID)}
 	if !r.Wait && !r.AcceptLoss && !vanished {
 		return out, nil
 	}
@@ -276,21 +276,23 @@ func (m *Manager) BackupCheck(
 		return nil, err
 	}
 	defer done()
-	if err := m.repo.CheckAccess(ctx, m.MemberID); err != nil {
+	if err := m.repo.CheckAccess(ctx, m.cfg.MemberID); err != nil {
 		return nil, storeError(err)
 	}
-	if id := m.Server.Generation.Current().ID; id != 0 {
+	if id := m.cfg.Generation.Current().ID; id != 0 {
 		if _, err := m.repo.Recheck(ctx, id, nil); err != nil {
 			return nil, storeError(err)
 		}
 		m.update(func() { m.mu.recheckErr = nil })
 	}
-	return &keelsonv1.BackupCheckResponse{MemberId: uint64(m.MemberID), Url: m.Store.String(), Status: m.status(ctx)}, nil
+	return &keelsonv1.BackupCheckResponse{
+		MemberId: uint64(m.cfg.MemberID), Url: m.cfg.Store.String(), Status: m.status(ctx),
+	}, nil
 }
 
 // Figures returns the current metric values, and whether this member is on duty.
 func (m *Manager) Figures() (observability.Backups, bool) {
-	onDuty, pinned := m.OnDuty(), m.Server.Space.HistoryBytes()
+	onDuty, pinned := m.cfg.OnDuty(), m.cfg.History.HistoryBytes()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f := m.mu.figures

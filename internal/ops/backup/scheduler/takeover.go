@@ -56,10 +56,10 @@ func (m *Manager) takeOver(ctx context.Context) error {
 	if foreign.Expired() {
 		reason = "the backups of this cluster's generation have expired, because another cluster had replaced it"
 	}
-	m.Logger.Warn(reason+"; starting a new generation and keeping the old backups",
+	m.cfg.Logger.Warn(reason+"; starting a new generation and keeping the old backups",
 		zap.Stringer("generation", foreign.ID), zap.Int64("backed-up-revision", foreign.Newest.Revision),
 		zap.Int64("revision", m.revision()))
-	if err := m.Server.Generation.Fork(ctx, foreign.ID, 0); err != nil {
+	if err := m.cfg.Generation.Fork(ctx, foreign.ID, 0); err != nil {
 		return fmt.Errorf("start a new generation: %w", err)
 	}
 	foreign, err = m.tryTakeOver(ctx)
@@ -72,7 +72,7 @@ func (m *Manager) takeOver(ctx context.Context) error {
 // confirmDuty waits until this member has applied everything that was committed before the call, and checks that it
 // is still on duty.
 func (m *Manager) confirmDuty(ctx context.Context) error {
-	err := m.Server.Linearize(ctx)
+	err := m.cfg.Member.Linearize(ctx)
 	if !m.mayWrite() {
 		return errNotOnDuty
 	}
@@ -84,13 +84,14 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 	if err := m.confirmDuty(ctx); err != nil {
 		return nil, err
 	}
-	generation := m.Server.Generation.Current()
+	generation := m.cfg.Generation.Current()
 	if generation.ID == 0 {
 		return nil, errNoGeneration
 	}
 	writer, g, err := m.repo.NewWriter(ctx, backup.WriterConfig{
-		Generation: generation, Cluster: m.ClusterID, Member: m.MemberID, Peers: m.peerURLs(), Retention: m.Retention,
-		MustExist: m.Receipt.has(generation.ID) && !m.lossAccepted(),
+		Generation: generation, Cluster: m.cfg.ClusterID, Member: m.cfg.MemberID,
+		Peers: m.peerURLs(), Retention: m.cfg.Retention,
+		MustExist: m.cfg.Receipt.has(generation.ID) && !m.lossAccepted(),
 	})
 	if m.counted("list", err) != nil {
 		return nil, err
@@ -101,7 +102,7 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 	if err := m.confirmDuty(ctx); err != nil {
 		return nil, err
 	}
-	if m.Server.Generation.Current().ID != generation.ID {
+	if m.cfg.Generation.Current().ID != generation.ID {
 		return nil, errNotOnDuty
 	}
 	if g.Expired() {
@@ -127,9 +128,9 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 
 	d := &duty{
 		Manager: m, generation: g.ID, writer: writer, tip: g.Newest, current: g.Newest.Time.Time(),
-		inspected: m.Clock.Now(), baseSeen: m.Clock.Now(),
+		inspected: m.cfg.Clock.Now(), baseSeen: m.cfg.Clock.Now(),
 	}
-	if end == proven && m.LogInterval > 0 {
+	if end == proven && m.cfg.LogInterval > 0 {
 		// If the newest files are lost, this member may still have the history to write them again.
 		d.tip, d.linked = last.End, true
 		d.keys, d.keysRevision = keys, s.view.Revision()
@@ -142,7 +143,7 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 	m.duty = d
 	m.update(func() { m.mu.active, m.mu.confirmed = true, g.ID })
 	d.publish()
-	m.Logger.Info("this member makes the backups", zap.Stringer("repository", m.repo),
+	m.cfg.Logger.Info("this member makes the backups", zap.Stringer("repository", m.repo),
 		zap.Stringer("generation", g.ID), zap.Int64("saved-revision", last.End.Revision),
 		zap.Bool("continues-log", d.linked))
 	return nil, nil
@@ -151,7 +152,7 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 // peerURLs returns the peer URLs of all members.
 func (m *Manager) peerURLs() []string {
 	var urls []string
-	for _, member := range m.Server.Machine().Members.All() {
+	for _, member := range m.cfg.Machine.Members.All() {
 		urls = append(urls, member.PeerURLs...)
 	}
 	return urls
@@ -226,7 +227,7 @@ func (m *Manager) entryAt(index base.Index) (id backup.EntryID, ok bool) {
 	if index == 0 {
 		return id, false
 	}
-	entries, err := m.RaftLog.ReadEntries(index, index+1, 0)
+	entries, err := m.cfg.RaftLog.ReadEntries(index, index+1, 0)
 	if err != nil || len(entries) == 0 {
 		return id, false
 	}
