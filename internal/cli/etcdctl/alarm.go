@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func (c *ctl) alarmCommand() *cobra.Command {
+func alarmCommand(c *ctl) *cobra.Command {
 	list := c.bareCommand("list", "Lists all alarms", "alarm list command accepts no arguments",
 		func(ctx context.Context, client *clientv3.Client) error {
 			resp, err := client.AlarmList(ctx)

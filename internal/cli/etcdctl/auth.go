@@ -16,12 +16,12 @@ import (
 // rootName is the name of the user and the role with all permissions.
 const rootName = "root"
 
-func (c *ctl) authCommand() *cobra.Command {
+func authCommand(c *ctl) *cobra.Command {
 	return group("auth <subcommand>", "Enables or disables authentication",
-		c.authEnableCommand(), c.authDisableCommand(), c.authStatusCommand())
+		authEnableCommand(c), authDisableCommand(c), authStatusCommand(c))
 }
 
-func (c *ctl) authEnableCommand() *cobra.Command {
+func authEnableCommand(c *ctl) *cobra.Command {
 	return c.bareCommand("enable", "Enables authentication", "auth enable command does not accept any arguments",
 		func(ctx context.Context, client *clientv3.Client) error {
 			if err := enableAuth(ctx, client); err != nil {
@@ -49,7 +49,7 @@ func enableAuth(ctx context.Context, client *clientv3.Client) error {
 	return err
 }
 
-func (c *ctl) authDisableCommand() *cobra.Command {
+func authDisableCommand(c *ctl) *cobra.Command {
 	return c.bareCommand("disable", "Disables authentication", "auth disable command does not accept any arguments",
 		func(ctx context.Context, client *clientv3.Client) error {
 			if _, err := client.AuthDisable(ctx); err != nil {
@@ -60,7 +60,7 @@ func (c *ctl) authDisableCommand() *cobra.Command {
 		})
 }
 
-func (c *ctl) authStatusCommand() *cobra.Command {
+func authStatusCommand(c *ctl) *cobra.Command {
 	return c.bareCommand(
 		"status",
 		"Shows whether authentication is enabled",

@@ -20,7 +20,7 @@ import (
 	"keelson/internal/ops/backup"
 )
 
-func (c *ctl) backupCommand() *cobra.Command {
+func backupCommand(c *ctl) *cobra.Command {
 	status := c.command(
 		"status",
 		"Shows the automatic backups and the time range they cover",
@@ -47,7 +47,7 @@ func (c *ctl) backupCommand() *cobra.Command {
 		func(cmd *cobra.Command, _ []string) error { return c.backupCheck(cmd, &cluster) })
 	check.Flags().BoolVar(&cluster, "cluster", false, "use the client URLs of all members")
 	return c.strictGroup("backup <subcommand>", "Automatic backup related commands",
-		status, now, check, c.backupListCommand())
+		status, now, check, backupListCommand(c))
 }
 
 // backupStatusTimeout replaces the default command timeout. It is longer than a member waits for its repository, so

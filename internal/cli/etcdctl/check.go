@@ -11,12 +11,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func (c *ctl) checkCommand() *cobra.Command {
+func checkCommand(c *ctl) *cobra.Command {
 	return group(
 		"check <subcommand>",
 		"Runs load tests against the cluster",
-		c.checkPerfCommand(),
-		c.checkDatascaleCommand(),
+		checkPerfCommand(c),
+		checkDatascaleCommand(c),
 	)
 }
 

@@ -31,7 +31,7 @@ const (
 	datascaleValueBytes = 512
 )
 
-func (c *ctl) checkDatascaleCommand() *cobra.Command {
+func checkDatascaleCommand(c *ctl) *cobra.Command {
 	cmd := c.loadCommand(
 		"datascale [options]",
 		"Measures how much memory a server needs for many keys",

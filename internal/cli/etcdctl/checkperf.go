@@ -29,7 +29,7 @@ const (
 	perfValueBytes = 1024
 )
 
-func (c *ctl) checkPerfCommand() *cobra.Command {
+func checkPerfCommand(c *ctl) *cobra.Command {
 	return c.loadCommand(
 		"perf [options]",
 		"Checks whether the cluster sustains a write load for a minute",

@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func (c *ctl) compactionCommand() *cobra.Command {
+func compactionCommand(c *ctl) *cobra.Command {
 	var physical bool
 	cmd := c.command(
 		"compaction [options] <revision>",

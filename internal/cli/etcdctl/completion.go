@@ -2,7 +2,7 @@ package etcdctl
 
 import "github.com/spf13/cobra"
 
-func (c *ctl) completionCommand() *cobra.Command {
+func completionCommand(c *ctl) *cobra.Command {
 	return &cobra.Command{
 		Use:   "completion [bash|zsh|fish|powershell]",
 		Short: "Generates a completion script for a shell",

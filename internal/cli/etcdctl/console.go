@@ -24,7 +24,7 @@ import (
 // linkLifetime is how long the most recently printed sign-in link stays valid.
 const linkLifetime = 30 * 24 * time.Hour
 
-func (c *ctl) consoleCommand() *cobra.Command {
+func consoleCommand(c *ctl) *cobra.Command {
 	var at string
 	var port uint16
 	var write bool

@@ -29,7 +29,7 @@ func (f *delFlags) register(fs *pflag.FlagSet) {
 // another key rather than as the end of a range.
 const rangeDeleteDelay = 2 * time.Second
 
-func (c *ctl) delCommand() *cobra.Command {
+func delCommand(c *ctl) *cobra.Command {
 	var f delFlags
 	cmd := c.command("del [options] <key> [range_end]", "Removes the specified key or range of keys [key, range_end)",
 		func(cmd *cobra.Command, args []string) error { return c.del(cmd, &f, args) })

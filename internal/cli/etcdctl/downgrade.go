@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func (c *ctl) downgradeCommand() *cobra.Command {
+func downgradeCommand(c *ctl) *cobra.Command {
 	validate := c.downgradeTo("validate", "Checks whether the cluster can be downgraded", clientv3.DowngradeValidate)
 	enable := c.downgradeTo("enable", "Starts a downgrade, so that older members can join", clientv3.DowngradeEnable)
 	cancel := c.command("cancel", "Cancels the downgrade in progress", func(cmd *cobra.Command, _ []string) error {

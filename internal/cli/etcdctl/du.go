@@ -12,7 +12,7 @@ import (
 	"keelson/internal/telemetry/usage/report"
 )
 
-func (c *ctl) duCommand() *cobra.Command {
+func duCommand(c *ctl) *cobra.Command {
 	var f report.Flags
 	var fresh bool
 	cmd := &cobra.Command{

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-func (c *ctl) electCommand() *cobra.Command {
+func electCommand(c *ctl) *cobra.Command {
 	var listen bool
 	cmd := c.command("elect <election-name> [proposal]", "Observes and participates in leader election",
 		func(cmd *cobra.Command, args []string) error {

@@ -12,7 +12,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-func (c *ctl) encryptionCommand() *cobra.Command {
+func encryptionCommand(c *ctl) *cobra.Command {
 	var cluster bool
 	status := operationsCommand(
 		c,

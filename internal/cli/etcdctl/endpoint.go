@@ -18,10 +18,10 @@ import (
 	"keelson/internal/config"
 )
 
-func (c *ctl) endpointCommand() *cobra.Command {
+func endpointCommand(c *ctl) *cobra.Command {
 	var cluster bool // inherited, so it also has an environment variable
 	cmd := group("endpoint <subcommand>", "Endpoint related commands",
-		c.endpointHealthCommand(&cluster), c.endpointStatusCommand(&cluster), c.endpointHashKVCommand(&cluster))
+		endpointHealthCommand(c, &cluster), endpointStatusCommand(c, &cluster), endpointHashKVCommand(c, &cluster))
 	cmd.PersistentFlags().BoolVar(&cluster, "cluster", false, "use the client URLs of all members")
 	return cmd
 }
@@ -91,7 +91,7 @@ func (c *ctl) askEach(
 	return last, nil
 }
 
-func (c *ctl) endpointHealthCommand(cluster *bool) *cobra.Command {
+func endpointHealthCommand(c *ctl, cluster *bool) *cobra.Command {
 	return c.command("health", "Checks the health of the endpoints", func(cmd *cobra.Command, _ []string) error {
 		cfg, endpoints, err := c.oneByOne(cmd, cluster)
 		if err != nil {
@@ -153,7 +153,7 @@ func (c *ctl) checkHealth(cfg clientv3.Config, endpoint string) endpointHealth {
 	return h
 }
 
-func (c *ctl) endpointStatusCommand(cluster *bool) *cobra.Command {
+func endpointStatusCommand(c *ctl, cluster *bool) *cobra.Command {
 	return c.command("status", "Prints the status of the endpoints", func(cmd *cobra.Command, _ []string) error {
 		cfg, endpoints, err := c.oneByOne(cmd, cluster)
 		if err != nil {
@@ -199,7 +199,7 @@ func (c *ctl) endpointStatusCommand(cluster *bool) *cobra.Command {
 	})
 }
 
-func (c *ctl) endpointHashKVCommand(cluster *bool) *cobra.Command {
+func endpointHashKVCommand(c *ctl, cluster *bool) *cobra.Command {
 	var revision int64
 	cmd := c.command(
 		"hashkv",
@@ -232,7 +232,7 @@ func (c *ctl) endpointHashKVCommand(cluster *bool) *cobra.Command {
 	return cmd
 }
 
-func (c *ctl) defragCommand() *cobra.Command {
+func defragCommand(c *ctl) *cobra.Command {
 	var cluster bool
 	cmd := c.command("defrag", "Defragments the storage of the endpoints", func(cmd *cobra.Command, _ []string) error {
 		cfg, endpoints, err := c.oneByOne(cmd, &cluster)

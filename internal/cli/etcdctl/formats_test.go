@@ -129,7 +129,7 @@ func TestFormatMatrix(t *testing.T) {
 // because they only print the name of their replacement.
 func TestFormatMatrixIsComplete(t *testing.T) {
 	known := map[string]bool{}
-	root := (&ctl{}).rootCommand()
+	root := rootCommand(&ctl{})
 	root.InitDefaultHelpCmd()
 	for _, row := range formatMatrix {
 		cmd, _, err := root.Find(strings.Fields(row.line))

@@ -42,7 +42,7 @@ func (f *getFlags) register(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.stream, "stream", false, "stream the results with the RangeStream RPC")
 }
 
-func (c *ctl) getCommand() *cobra.Command {
+func getCommand(c *ctl) *cobra.Command {
 	var f getFlags
 	cmd := c.command("get [options] <key> [range_end]", "Gets the key or a range of keys",
 		func(cmd *cobra.Command, args []string) error { return c.get(cmd, &f, args) })

@@ -21,7 +21,7 @@ const (
 	previewBytes = 48
 )
 
-func (c *ctl) historyCommand() *cobra.Command {
+func historyCommand(c *ctl) *cobra.Command {
 	var limit int
 	cmd := c.command("history [options] <key>", "Lists the versions of a key",
 		func(cmd *cobra.Command, args []string) error {

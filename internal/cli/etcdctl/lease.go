@@ -9,13 +9,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func (c *ctl) leaseCommand() *cobra.Command {
+func leaseCommand(c *ctl) *cobra.Command {
 	return group("lease <subcommand>", "Lease related commands",
-		c.leaseGrantCommand(), c.leaseRevokeCommand(), c.leaseTimeToLiveCommand(),
-		c.leaseListCommand(), c.leaseKeepAliveCommand())
+		leaseGrantCommand(c), leaseRevokeCommand(c), leaseTimeToLiveCommand(c),
+		leaseListCommand(c), leaseKeepAliveCommand(c))
 }
 
-func (c *ctl) leaseGrantCommand() *cobra.Command {
+func leaseGrantCommand(c *ctl) *cobra.Command {
 	return c.command("grant <ttl>", "Creates a lease", func(cmd *cobra.Command, args []string) error {
 		if len(args) != 1 {
 			return badArguments("lease grant command needs TTL argument")
@@ -34,7 +34,7 @@ func (c *ctl) leaseGrantCommand() *cobra.Command {
 	})
 }
 
-func (c *ctl) leaseRevokeCommand() *cobra.Command {
+func leaseRevokeCommand(c *ctl) *cobra.Command {
 	return c.command("revoke <leaseID>", "Revokes a lease", func(cmd *cobra.Command, args []string) error {
 		id, err := leaseID(args, "lease revoke command needs 1 argument")
 		if err != nil {
@@ -50,7 +50,7 @@ func (c *ctl) leaseRevokeCommand() *cobra.Command {
 	})
 }
 
-func (c *ctl) leaseTimeToLiveCommand() *cobra.Command {
+func leaseTimeToLiveCommand(c *ctl) *cobra.Command {
 	var keys bool
 	cmd := c.command(
 		"timetolive <leaseID> [options]",
@@ -79,7 +79,7 @@ func (c *ctl) leaseTimeToLiveCommand() *cobra.Command {
 	return cmd
 }
 
-func (c *ctl) leaseListCommand() *cobra.Command {
+func leaseListCommand(c *ctl) *cobra.Command {
 	return c.command("list", "Lists all active leases", func(cmd *cobra.Command, _ []string) error {
 		client, err := c.connect(cmd)
 		if err != nil {
@@ -93,7 +93,7 @@ func (c *ctl) leaseListCommand() *cobra.Command {
 	})
 }
 
-func (c *ctl) leaseKeepAliveCommand() *cobra.Command {
+func leaseKeepAliveCommand(c *ctl) *cobra.Command {
 	var once bool
 	cmd := c.command(
 		"keep-alive [options] <leaseID>",

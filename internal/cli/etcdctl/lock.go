@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-func (c *ctl) lockCommand() *cobra.Command {
+func lockCommand(c *ctl) *cobra.Command {
 	var ttl int
 	cmd := c.command("lock <lockname> [exec-command arg1 arg2 ...]", "Acquires a named lock",
 		func(cmd *cobra.Command, args []string) error {

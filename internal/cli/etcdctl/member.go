@@ -12,13 +12,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func (c *ctl) memberCommand() *cobra.Command {
+func memberCommand(c *ctl) *cobra.Command {
 	return group("member <subcommand>", "Membership related commands",
-		c.memberAddCommand(), c.memberRemoveCommand(), c.memberUpdateCommand(),
-		c.memberPromoteCommand(), c.memberListCommand())
+		memberAddCommand(c), memberRemoveCommand(c), memberUpdateCommand(c),
+		memberPromoteCommand(c), memberListCommand(c))
 }
 
-func (c *ctl) memberAddCommand() *cobra.Command {
+func memberAddCommand(c *ctl) *cobra.Command {
 	var peerURLs string
 	var learner bool
 	cmd := c.command(
@@ -62,7 +62,7 @@ func checkMemberAdd(args []string, peerURLs string) error {
 	return nil
 }
 
-func (c *ctl) memberRemoveCommand() *cobra.Command {
+func memberRemoveCommand(c *ctl) *cobra.Command {
 	return c.command(
 		"remove <memberID>",
 		"Removes a member from the cluster",
@@ -79,7 +79,7 @@ func (c *ctl) memberRemoveCommand() *cobra.Command {
 	)
 }
 
-func (c *ctl) memberUpdateCommand() *cobra.Command {
+func memberUpdateCommand(c *ctl) *cobra.Command {
 	var peerURLs string
 	cmd := c.command("update <memberID> [options]", "Updates a member in the cluster",
 		func(cmd *cobra.Command, args []string) error {
@@ -99,7 +99,7 @@ func (c *ctl) memberUpdateCommand() *cobra.Command {
 	return cmd
 }
 
-func (c *ctl) memberPromoteCommand() *cobra.Command {
+func memberPromoteCommand(c *ctl) *cobra.Command {
 	return c.command(
 		"promote <memberID>",
 		"Promotes a learner to a voting member",
@@ -116,7 +116,7 @@ func (c *ctl) memberPromoteCommand() *cobra.Command {
 	)
 }
 
-func (c *ctl) memberListCommand() *cobra.Command {
+func memberListCommand(c *ctl) *cobra.Command {
 	var consistency string
 	cmd := c.command("list", "Lists all members in the cluster", func(cmd *cobra.Command, _ []string) error {
 		var opts []clientv3.OpOption

@@ -52,7 +52,7 @@ func (f *repositoryFlags) open(c *ctl, member *memberStore) (*backup.Repository,
 	return backup.NewRepository(store, key), nil
 }
 
-func (c *ctl) backupListCommand() *cobra.Command {
+func backupListCommand(c *ctl) *cobra.Command {
 	var f repositoryFlags
 	cmd := c.command("list", "Lists the generations and restore points", func(cmd *cobra.Command, _ []string) error {
 		if _, err := c.configure(cmd); err != nil {

@@ -55,7 +55,7 @@ func (f *mirrorFlags) register(fs *pflag.FlagSet) {
 		"include one)")
 }
 
-func (c *ctl) makeMirrorCommand() *cobra.Command {
+func makeMirrorCommand(c *ctl) *cobra.Command {
 	var f mirrorFlags
 	cmd := &cobra.Command{
 		Use:   "make-mirror [options] <destination>",

@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func (c *ctl) moveLeaderCommand() *cobra.Command {
+func moveLeaderCommand(c *ctl) *cobra.Command {
 	return c.command("move-leader <transferee-member-id>", "Transfers leadership to another cluster member",
 		func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {

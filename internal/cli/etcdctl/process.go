@@ -57,7 +57,7 @@ func Main(args []string, p Process) int {
 	c := &ctl{Process: p, stdin: bufio.NewReader(p.Stdin)}
 	defer c.close()
 
-	root := c.rootCommand()
+	root := rootCommand(c)
 	root.SetArgs(args)
 	root.SetIn(c.stdin)
 	root.SetOut(p.Stdout)

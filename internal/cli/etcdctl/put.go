@@ -26,7 +26,7 @@ func (f *putFlags) register(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.ignoreLease, "ignore-lease", false, "keep the key's current lease")
 }
 
-func (c *ctl) putCommand() *cobra.Command {
+func putCommand(c *ctl) *cobra.Command {
 	var f putFlags
 	cmd := &cobra.Command{
 		Use:   "put [options] <key> <value> (or the value on stdin)",

@@ -10,13 +10,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func (c *ctl) roleCommand() *cobra.Command {
+func roleCommand(c *ctl) *cobra.Command {
 	return group("role <subcommand>", "Role related commands",
-		c.roleAddCommand(), c.roleDeleteCommand(), c.roleGetCommand(), c.roleListCommand(),
-		c.roleGrantPermissionCommand(), c.roleRevokePermissionCommand())
+		roleAddCommand(c), roleDeleteCommand(c), roleGetCommand(c), roleListCommand(c),
+		roleGrantPermissionCommand(c), roleRevokePermissionCommand(c))
 }
 
-func (c *ctl) roleAddCommand() *cobra.Command {
+func roleAddCommand(c *ctl) *cobra.Command {
 	return c.accountCommand("add <role name>", "Adds a new role", 1,
 		"role add command requires role name as its argument",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {
@@ -25,7 +25,7 @@ func (c *ctl) roleAddCommand() *cobra.Command {
 		})
 }
 
-func (c *ctl) roleDeleteCommand() *cobra.Command {
+func roleDeleteCommand(c *ctl) *cobra.Command {
 	return c.accountCommand("delete <role name>", "Deletes a role", 1,
 		"role delete command requires role name as its argument",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {
@@ -34,7 +34,7 @@ func (c *ctl) roleDeleteCommand() *cobra.Command {
 		})
 }
 
-func (c *ctl) roleGetCommand() *cobra.Command {
+func roleGetCommand(c *ctl) *cobra.Command {
 	return c.accountCommand("get <role name>", "Shows a role's permissions", 1,
 		"role get command requires role name as its argument",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {
@@ -43,7 +43,7 @@ func (c *ctl) roleGetCommand() *cobra.Command {
 		})
 }
 
-func (c *ctl) roleListCommand() *cobra.Command {
+func roleListCommand(c *ctl) *cobra.Command {
 	return c.accountCommand("list", "Lists all roles", 0, "role list command requires no arguments",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {
 			resp, err := client.RoleList(ctx)
@@ -51,7 +51,7 @@ func (c *ctl) roleListCommand() *cobra.Command {
 		})
 }
 
-func (c *ctl) roleGrantPermissionCommand() *cobra.Command {
+func roleGrantPermissionCommand(c *ctl) *cobra.Command {
 	var f permissionFlags
 	cmd := c.command("grant-permission [flags] <role> <type> <key> [endkey]", "Grants a permission on keys to a role",
 		func(cmd *cobra.Command, args []string) error {
@@ -77,7 +77,7 @@ func (c *ctl) roleGrantPermissionCommand() *cobra.Command {
 	return cmd
 }
 
-func (c *ctl) roleRevokePermissionCommand() *cobra.Command {
+func roleRevokePermissionCommand(c *ctl) *cobra.Command {
 	var f permissionFlags
 	cmd := c.command("revoke-permission [options] <role name> <key> [endkey]", "Revokes a permission on keys from a role",
 		func(cmd *cobra.Command, args []string) error {

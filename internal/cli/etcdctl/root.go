@@ -24,7 +24,7 @@ const optionsHint = `Use "etcdctl options" for the flags that all commands share
 const helpColumns = 80
 
 // rootCommand returns the tree of commands.
-func (c *ctl) rootCommand() *cobra.Command {
+func rootCommand(c *ctl) *cobra.Command {
 	cobra.EnablePrefixMatching = true // for `etcdctl compact 5`, which is documented
 	root := &cobra.Command{
 		Use:   "etcdctl",
@@ -55,30 +55,30 @@ func (c *ctl) rootCommand() *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
-	add(groupKV, c.getCommand(), c.putCommand(), c.delCommand(), c.txnCommand(),
-		c.watchCommand(), c.compactionCommand(), c.leaseCommand(), c.undoCommand(), c.historyCommand())
+	add(groupKV, getCommand(c), putCommand(c), delCommand(c), txnCommand(c),
+		watchCommand(c), compactionCommand(c), leaseCommand(c), undoCommand(c), historyCommand(c))
 	add(
 		groupCluster,
-		c.memberCommand(),
-		c.endpointCommand(),
-		c.alarmCommand(),
-		c.defragCommand(),
-		c.snapshotCommand(),
-		c.moveLeaderCommand(),
-		c.downgradeCommand(),
-		c.encryptionCommand(),
-		c.backupCommand(),
-		c.scrubCommand(),
-		c.duCommand(),
-		c.topCommand(),
-		c.slowCommand(),
-		c.consoleCommand(),
+		memberCommand(c),
+		endpointCommand(c),
+		alarmCommand(c),
+		defragCommand(c),
+		snapshotCommand(c),
+		moveLeaderCommand(c),
+		downgradeCommand(c),
+		encryptionCommand(c),
+		backupCommand(c),
+		scrubCommand(c),
+		duCommand(c),
+		topCommand(c),
+		slowCommand(c),
+		consoleCommand(c),
 	)
-	add(groupSync, c.lockCommand(), c.electCommand())
-	add(groupAuth, c.authCommand(), c.userCommand(), c.roleCommand())
-	add(groupTools, c.versionCommand(), c.optionsCommand(), c.completionCommand(),
-		c.makeMirrorCommand(), c.checkCommand())
-	root.SetHelpCommand(c.helpCommand())
+	add(groupSync, lockCommand(c), electCommand(c))
+	add(groupAuth, authCommand(c), userCommand(c), roleCommand(c))
+	add(groupTools, versionCommand(c), optionsCommand(c), completionCommand(c),
+		makeMirrorCommand(c), checkCommand(c))
+	root.SetHelpCommand(helpCommand(c))
 	root.SetHelpCommandGroupID(groupTools)
 
 	help := root.HelpFunc()
@@ -117,7 +117,7 @@ func (c *ctl) strictGroup(use, short string, commands ...*cobra.Command) *cobra.
 	return cmd
 }
 
-func (c *ctl) helpCommand() *cobra.Command {
+func helpCommand(c *ctl) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [command]",
 		Short: "Shows help for any command",
@@ -146,7 +146,7 @@ func (c *ctl) helpCommand() *cobra.Command {
 	}
 }
 
-func (c *ctl) versionCommand() *cobra.Command {
+func versionCommand(c *ctl) *cobra.Command {
 	return c.command("version", "Prints the version of etcdctl", func(*cobra.Command, []string) error {
 		_, err := fmt.Fprintf(c.Stdout, "etcdctl version: %s\nAPI version: %s\n", config.Version, apiVersion(config.Version))
 		return err
@@ -158,7 +158,7 @@ func apiVersion(version string) string {
 	return version[:strings.LastIndexByte(version, '.')]
 }
 
-func (c *ctl) optionsCommand() *cobra.Command {
+func optionsCommand(c *ctl) *cobra.Command {
 	return c.command("options", "Shows the global command-line flags", func(cmd *cobra.Command, _ []string) error {
 		shown := pflag.NewFlagSet("options", pflag.ContinueOnError)
 		cmd.Root().PersistentFlags().VisitAll(func(f *pflag.Flag) {

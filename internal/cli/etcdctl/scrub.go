@@ -12,7 +12,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-func (c *ctl) scrubCommand() *cobra.Command {
+func scrubCommand(c *ctl) *cobra.Command {
 	var cluster bool
 	status := operationsCommand(
 		c,

@@ -9,7 +9,7 @@ import (
 	"keelson/internal/telemetry/traffic/report"
 )
 
-func (c *ctl) slowCommand() *cobra.Command {
+func slowCommand(c *ctl) *cobra.Command {
 	var cluster bool
 	rows := 20
 	cmd := operationsCommand(c, "slow", "Shows recent slow requests", "slow", &cluster,

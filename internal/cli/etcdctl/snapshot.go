@@ -16,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func (c *ctl) snapshotCommand() *cobra.Command {
+func snapshotCommand(c *ctl) *cobra.Command {
 	save := &cobra.Command{
 		Use:   "save <filename>",
 		Short: "Saves a snapshot of a member's data to a file",
@@ -52,14 +52,14 @@ func (c *ctl) snapshotCommand() *cobra.Command {
 		"snapshot <subcommand>",
 		"Manages member snapshots",
 		save,
-		c.movedCommand("restore"),
-		c.movedCommand("status"),
+		movedCommand(c, "restore"),
+		movedCommand(c, "status"),
 	)
 }
 
 // movedCommand returns a hidden command for a subcommand that moved to etcdutl in 3.6. It always fails. etcd's
 // etcdctl prints its help and exits with 0 instead, which a script would mistake for a successful restore.
-func (c *ctl) movedCommand(name string) *cobra.Command {
+func movedCommand(c *ctl, name string) *cobra.Command {
 	return &cobra.Command{
 		Use:                name,
 		Hidden:             true,

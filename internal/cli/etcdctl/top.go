@@ -17,7 +17,7 @@ import (
 // topInterval is the time between two refreshes.
 const topInterval = 2 * time.Second
 
-func (c *ctl) topCommand() *cobra.Command {
+func topCommand(c *ctl) *cobra.Command {
 	var cluster, once bool
 	var waiting waitingFlags
 	f := topFlags{rows: 10}

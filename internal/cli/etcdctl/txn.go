@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func (c *ctl) txnCommand() *cobra.Command {
+func txnCommand(c *ctl) *cobra.Command {
 	var interactive bool
 	cmd := &cobra.Command{
 		Use:   "txn [options]",

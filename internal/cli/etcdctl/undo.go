@@ -29,7 +29,7 @@ type undoFlags struct {
 	yes, dryRun, every    bool
 }
 
-func (c *ctl) undoCommand() *cobra.Command {
+func undoCommand(c *ctl) *cobra.Command {
 	var f undoFlags
 	cmd := &cobra.Command{
 		Use:   "undo (<key> | --prefix <prefix> | --namespace <name>)",

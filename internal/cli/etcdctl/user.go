@@ -13,10 +13,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func (c *ctl) userCommand() *cobra.Command {
+func userCommand(c *ctl) *cobra.Command {
 	return group("user <subcommand>", "User related commands",
-		c.userAddCommand(), c.userDeleteCommand(), c.userGetCommand(), c.userListCommand(),
-		c.userPasswdCommand(), c.userGrantRoleCommand(), c.userRevokeRoleCommand())
+		userAddCommand(c), userDeleteCommand(c), userGetCommand(c), userListCommand(c),
+		userPasswdCommand(c), userGrantRoleCommand(c), userRevokeRoleCommand(c))
 }
 
 // accountCommand returns a user or role command that takes exactly the given number of arguments. As in etcd's
@@ -41,7 +41,7 @@ type userAddFlags struct {
 	interactive bool
 }
 
-func (c *ctl) userAddCommand() *cobra.Command {
+func userAddCommand(c *ctl) *cobra.Command {
 	var f userAddFlags
 	cmd := c.command(
 		"add <user name or user:password> [options]",
@@ -119,7 +119,7 @@ func (c *ctl) newPassword(name string, interactive bool) (string, error) {
 	return first, nil
 }
 
-func (c *ctl) userDeleteCommand() *cobra.Command {
+func userDeleteCommand(c *ctl) *cobra.Command {
 	return c.accountCommand("delete <user name>", "Deletes a user", 1,
 		"user delete command requires user name as its argument",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {
@@ -128,7 +128,7 @@ func (c *ctl) userDeleteCommand() *cobra.Command {
 		})
 }
 
-func (c *ctl) userGetCommand() *cobra.Command {
+func userGetCommand(c *ctl) *cobra.Command {
 	var detail bool
 	cmd := c.accountCommand("get <user name> [options]", "Shows a user's roles", 1,
 		"user get command requires user name as its argument",
@@ -160,7 +160,7 @@ func (c *ctl) showRolesOf(client *clientv3.Client, user string, roles []string) 
 	return nil
 }
 
-func (c *ctl) userListCommand() *cobra.Command {
+func userListCommand(c *ctl) *cobra.Command {
 	return c.accountCommand("list", "Lists all users", 0, "user list command requires no arguments",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {
 			resp, err := client.UserList(ctx)
@@ -168,7 +168,7 @@ func (c *ctl) userListCommand() *cobra.Command {
 		})
 }
 
-func (c *ctl) userPasswdCommand() *cobra.Command {
+func userPasswdCommand(c *ctl) *cobra.Command {
 	var interactive bool
 	cmd := c.command("passwd <user name> [options]", "Changes the password of a user",
 		func(cmd *cobra.Command, args []string) error {
@@ -190,7 +190,7 @@ func (c *ctl) userPasswdCommand() *cobra.Command {
 	return cmd
 }
 
-func (c *ctl) userGrantRoleCommand() *cobra.Command {
+func userGrantRoleCommand(c *ctl) *cobra.Command {
 	return c.accountCommand("grant-role <user name> <role name>", "Grants a role to a user", 2,
 		"user grant command requires user name and role name as its argument",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {
@@ -200,7 +200,7 @@ func (c *ctl) userGrantRoleCommand() *cobra.Command {
 		})
 }
 
-func (c *ctl) userRevokeRoleCommand() *cobra.Command {
+func userRevokeRoleCommand(c *ctl) *cobra.Command {
 	return c.accountCommand("revoke-role <user name> <role name>", "Revokes a role from a user", 2,
 		"user revoke-role requires user name and role name as its argument",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {

@@ -28,7 +28,7 @@ func (f *watchFlags) register(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.progress, "progress-notify", false, "request periodic progress notifications")
 }
 
-func (c *ctl) watchCommand() *cobra.Command {
+func watchCommand(c *ctl) *cobra.Command {
 	var f watchFlags
 	var interactive bool
 	cmd := c.command(

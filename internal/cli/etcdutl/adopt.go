@@ -12,7 +12,7 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-func (u *utl) adoptCommand() *cobra.Command {
+func adoptCommand(u *utl) *cobra.Command {
 	var walDir, to string
 	var undo bool
 	cmd := &cobra.Command{

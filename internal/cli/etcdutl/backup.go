@@ -20,7 +20,7 @@ import (
 	"keelson/internal/ops/backup"
 )
 
-func (u *utl) backupCommand() *cobra.Command {
+func backupCommand(u *utl) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup <subcommand>",
 		Short: "Lists, verifies and restores automatic backups",
@@ -35,11 +35,11 @@ role.
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
-		u.backupKeygenCommand(),
-		u.backupListCommand(),
-		u.backupVerifyCommand(),
-		u.backupRestoreCommand(),
-		u.backupExportCommand(),
+		backupKeygenCommand(u),
+		backupListCommand(u),
+		backupVerifyCommand(u),
+		backupRestoreCommand(u),
+		backupExportCommand(u),
 	)
 	return cmd
 }
@@ -212,7 +212,7 @@ func (u *utl) wantsJSON() (bool, error) {
 	return u.format == "json", nil
 }
 
-func (u *utl) backupListCommand() *cobra.Command {
+func backupListCommand(u *utl) *cobra.Command {
 	var identity keyPath
 	cmd := &cobra.Command{
 		Use:   "list <url>",
@@ -237,7 +237,7 @@ code is 1 if there are gaps or problems, or if there are no backups.`,
 	return cmd
 }
 
-func (u *utl) backupExportCommand() *cobra.Command {
+func backupExportCommand(u *utl) *cobra.Command {
 	var s selection
 	var output string
 	cmd := &cobra.Command{

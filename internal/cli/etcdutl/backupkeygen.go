@@ -21,7 +21,7 @@ const (
 	restoreKeyName = "backup-restore.key"
 )
 
-func (u *utl) backupKeygenCommand() *cobra.Command {
+func backupKeygenCommand(u *utl) *cobra.Command {
 	var rotate keyPath
 	cmd := &cobra.Command{
 		Use:   "keygen [<directory> | <member key> <restore key>]",

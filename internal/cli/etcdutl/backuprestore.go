@@ -46,7 +46,7 @@ type backupRestore struct {
 	liveKeys int
 }
 
-func (u *utl) backupRestoreCommand() *cobra.Command {
+func backupRestoreCommand(u *utl) *cobra.Command {
 	b := &backupRestore{utl: u}
 	cmd := &cobra.Command{
 		Use:   "restore <url> [point] --name <member> --data-dir <directory>",

@@ -17,7 +17,7 @@ import (
 	"keelson/internal/ops/backup"
 )
 
-func (u *utl) backupVerifyCommand() *cobra.Command {
+func backupVerifyCommand(u *utl) *cobra.Command {
 	var s selection
 	cmd := &cobra.Command{
 		Use:   "verify <url> [point]",

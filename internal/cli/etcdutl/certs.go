@@ -11,7 +11,7 @@ import (
 	"keelson/internal/config/tlsconf"
 )
 
-func (u *utl) certsCommand() *cobra.Command {
+func certsCommand(u *utl) *cobra.Command {
 	a := tlsconf.Authority{FS: u.FS, Clock: u.Clock}
 	cmd := &cobra.Command{
 		Use:   "certs <member=host[,host...]|user>...",

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-func (u *utl) defragCommand() *cobra.Command {
+func defragCommand(u *utl) *cobra.Command {
 	var dataDir string
 	cmd := &cobra.Command{
 		Use:   "defrag",

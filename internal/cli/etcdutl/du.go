@@ -18,7 +18,7 @@ import (
 	"keelson/internal/telemetry/usage/report"
 )
 
-func (u *utl) duCommand() *cobra.Command {
+func duCommand(u *utl) *cobra.Command {
 	var f report.Flags
 	cmd := &cobra.Command{
 		Use:   "du <filename> [prefix]",

@@ -19,7 +19,7 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-func (u *utl) dumpCommand() *cobra.Command {
+func dumpCommand(u *utl) *cobra.Command {
 	var walDir string
 	part := func(name, short string, unlock func(context.Context, datadir.Dirs) error,
 		dump func(datadir.Dirs) error) *cobra.Command {

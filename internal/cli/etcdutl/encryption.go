@@ -16,7 +16,7 @@ import (
 	"keelson/internal/storage/encryption/keyring"
 )
 
-func (u *utl) encryptionCommand() *cobra.Command {
+func encryptionCommand(u *utl) *cobra.Command {
 	keygen := &cobra.Command{
 		Use:   "keygen",
 		Short: "Generates a key for --encryption-key",

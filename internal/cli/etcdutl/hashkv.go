@@ -34,7 +34,7 @@ func (h kvHash) fields() []field {
 	return []field{{"Hash", h.Hash}, {"Hash revision", h.HashRevision}, {"Compact revision", h.CompactRevision}}
 }
 
-func (u *utl) hashKVCommand() *cobra.Command {
+func hashKVCommand(u *utl) *cobra.Command {
 	var rev int64
 	cmd := &cobra.Command{
 		Use:   "hashkv <filename>",

@@ -70,7 +70,7 @@ func terminalWidth(w io.Writer) func() int {
 // Run is like Main, but takes every field of the Outside from the caller, so that tests can replace them.
 func Run(out Outside, args []string) int {
 	u := &utl{Outside: out}
-	root := u.rootCommand()
+	root := rootCommand(u)
 	root.SetArgs(args)
 	root.SetOut(out.Stdout)
 	root.SetErr(out.Stderr)
@@ -123,7 +123,7 @@ type utl struct {
 	keys          *encryption.Keys // set by unlock; nil if the directory is not encrypted or no key was given
 }
 
-func (u *utl) rootCommand() *cobra.Command {
+func rootCommand(u *utl) *cobra.Command {
 	cobra.EnablePrefixMatching = true // as in etcdctl
 	root := &cobra.Command{
 		Use:   "etcdutl",
@@ -158,20 +158,20 @@ func (u *utl) rootCommand() *cobra.Command {
 	}
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.AddCommand(
-		u.adoptCommand(),
-		u.backupCommand(),
-		u.certsCommand(),
-		u.completionCommand(),
-		u.defragCommand(),
-		u.dumpCommand(),
-		u.duCommand(),
-		u.encryptionCommand(),
-		u.hashKVCommand(),
-		u.migrateCommand(),
-		u.recoverCommand(),
-		u.snapshotCommand(),
-		u.verifyCommand(),
-		u.versionCommand(),
+		adoptCommand(u),
+		backupCommand(u),
+		certsCommand(u),
+		completionCommand(u),
+		defragCommand(u),
+		dumpCommand(u),
+		duCommand(u),
+		encryptionCommand(u),
+		hashKVCommand(u),
+		migrateCommand(u),
+		recoverCommand(u),
+		snapshotCommand(u),
+		verifyCommand(u),
+		versionCommand(u),
 	)
 	return root
 }
@@ -193,7 +193,7 @@ func requireDir(cmd *cobra.Command, names ...string) {
 	}
 }
 
-func (u *utl) versionCommand() *cobra.Command {
+func versionCommand(u *utl) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
 		Short: "Prints the version of etcdutl",
@@ -207,13 +207,13 @@ func (u *utl) versionCommand() *cobra.Command {
 // minorOf returns "3.7" for "3.7.1".
 func minorOf(version string) string { return version[:strings.LastIndexByte(version, '.')] }
 
-func (u *utl) snapshotCommand() *cobra.Command {
+func snapshotCommand(u *utl) *cobra.Command {
 	cmd := &cobra.Command{Use: "snapshot <subcommand>", Short: "Restores and inspects snapshots"}
-	cmd.AddCommand(u.restoreCommand(), u.statusCommand())
+	cmd.AddCommand(restoreCommand(u), statusCommand(u))
 	return cmd
 }
 
-func (u *utl) completionCommand() *cobra.Command {
+func completionCommand(u *utl) *cobra.Command {
 	return &cobra.Command{
 		Use:                   "completion [bash|zsh|fish|powershell]",
 		Short:                 "Generates a completion script for a shell",

@@ -14,7 +14,7 @@ import (
 	"keelson/internal/storage/datadir"
 )
 
-func (u *utl) migrateCommand() *cobra.Command {
+func migrateCommand(u *utl) *cobra.Command {
 	var dataDir, target string
 	cmd := &cobra.Command{
 		Use:   "migrate",

@@ -28,7 +28,7 @@ type recovering struct {
 	walDir, certFile, keyFile string
 }
 
-func (u *utl) recoverCommand() *cobra.Command {
+func recoverCommand(u *utl) *cobra.Command {
 	r := &recovering{utl: u}
 	cmd := &cobra.Command{
 		Use:   "recover <data-dir>",

@@ -37,7 +37,7 @@ type restoration struct {
 	origin base.Origin
 }
 
-func (u *utl) restoreCommand() *cobra.Command {
+func restoreCommand(u *utl) *cobra.Command {
 	r := restoration{origin: base.Origin{Reason: base.ReasonSnapshotRestore}}
 	cmd := &cobra.Command{
 		Use:   "restore <filename> --data-dir {output dir} [options]",

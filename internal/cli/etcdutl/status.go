@@ -43,7 +43,7 @@ func (s status) fields() []field {
 	}
 }
 
-func (u *utl) statusCommand() *cobra.Command {
+func statusCommand(u *utl) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status <filename>",
 		Short: "Prints the hash, revision, key count and size of a snapshot",

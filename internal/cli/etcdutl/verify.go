@@ -21,7 +21,7 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-func (u *utl) verifyCommand() *cobra.Command {
+func verifyCommand(u *utl) *cobra.Command {
 	var walDir string
 	cmd := &cobra.Command{
 		Use:   "verify <data-dir or snapshot>",
