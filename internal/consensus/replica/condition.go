@@ -101,12 +101,15 @@ const (
 
 // stallTimeoutTicks returns the request timeout in ticks. It is how long a stall may last before the member
 // gives up on it. Stalls often end by themselves, and until then the waiting requests can still succeed.
-func (r *Replica) stallTimeoutTicks() int {
-	return 2*r.cfg.ElectionTicks + int(5*time.Second/r.cfg.Tick)
+func (c *conditionWatch) stallTimeoutTicks() int {
+	return 2*c.cfg.ElectionTicks + int(5*time.Second/c.cfg.Tick)
 }
 
-// conditionWatch holds the inputs from which the condition is derived. Times are values of Replica.ticks.
+// conditionWatch derives this member's condition from what the replica observes, and keeps the severities that
+// the other members report. Times are values of Replica.ticks.
 type conditionWatch struct {
+	cfg *Config
+
 	// Set by any goroutine.
 	diskFull     atomic.Bool
 	diverged     atomic.Bool
@@ -117,6 +120,7 @@ type conditionWatch struct {
 	// Guarded by the raft lock. Unlike the published condition, the embedded Condition keeps its cause when
 	// the member is merely slow.
 	Condition
+	ticks                  int    // as of the last update
 	shortSince, shortUntil int    // the current shortage of space
 	stallReportedUntil     int    // see stallMemory
 	applied                uint64 // the applied index at appliedAt
@@ -133,6 +137,14 @@ type conditionWatch struct {
 	rejectedAt map[base.MemberID]int // when each member last rejected a snapshot; see SnapshotRejected
 }
 
+// observation is the state of the replica at a tick.
+type observation struct {
+	ticks                       int
+	state                       State
+	commit, applied, lastQueued uint64
+	logStalled                  bool
+}
+
 // report is a severity that another member sent, and the tick at which it arrived.
 type report struct {
 	severity severity
@@ -140,9 +152,11 @@ type report struct {
 }
 
 // Condition returns this member's condition as of the last tick.
-func (r *Replica) Condition() Condition {
-	if c := r.condition.published.Load(); c != nil {
-		return *c
+func (r *Replica) Condition() Condition { return r.condition.load() }
+
+func (c *conditionWatch) load() Condition {
+	if published := c.published.Load(); published != nil {
+		return *published
 	}
 	return Condition{}
 }
@@ -162,54 +176,48 @@ func (r *Replica) SnapshotNotReceived(index base.Index) {
 }
 
 // noteShortage records that an entry did not fit on the disk.
-func (r *Replica) noteShortage() {
-	c := &r.condition
-	if r.ticks >= c.shortUntil {
-		c.shortSince = r.ticks
+func (c *conditionWatch) noteShortage() {
+	if c.ticks >= c.shortUntil {
+		c.shortSince = c.ticks
 	}
-	c.shortUntil = r.ticks + shortageMemory*r.cfg.ElectionTicks
+	c.shortUntil = c.ticks + shortageMemory*c.cfg.ElectionTicks
 }
 
 // isOutOfSpace reports whether entries have failed to fit for half an election timeout. A shorter
 // shortage is normal on a small disk, and ends when a checkpoint has released old files.
-func (r *Replica) isOutOfSpace() bool {
-	c := &r.condition
-	lastSeen := c.shortUntil - shortageMemory*r.cfg.ElectionTicks
-	return r.ticks < c.shortUntil && lastSeen-c.shortSince >= r.cfg.ElectionTicks/2
+func (c *conditionWatch) isOutOfSpace() bool {
+	lastSeen := c.shortUntil - shortageMemory*c.cfg.ElectionTicks
+	return c.ticks < c.shortUntil && lastSeen-c.shortSince >= c.cfg.ElectionTicks/2
 }
 
 // isCommitStalled reports whether entries have waited for a request timeout without any being
 // committed. Followers also take the leader's word for it, because the entries may never reach their logs.
-func (r *Replica) isCommitStalled() bool {
-	c := &r.condition
-	commit := r.commit.Load()
-	waiting := commit < r.lastQueued || r.isOutOfSpace() // entries that do not fit wait outside the log
-	if commit != c.committed || !waiting || r.state.Leader == 0 {
-		c.committed, c.committedAt = commit, r.ticks
+func (c *conditionWatch) isCommitStalled(o observation) bool {
+	waiting := o.commit < o.lastQueued || c.isOutOfSpace() // entries that do not fit wait outside the log
+	if o.commit != c.committed || !waiting || o.state.Leader == 0 {
+		c.committed, c.committedAt = o.commit, c.ticks
 	}
-	if r.isRecent(c.cluster) && c.cluster.severity == stuck {
+	if c.isRecent(c.cluster) && c.cluster.severity == stuck {
 		return true
 	}
-	return r.ticks-c.committedAt > r.stallTimeoutTicks()
+	return c.ticks-c.committedAt > c.stallTimeoutTicks()
 }
 
 // diagnose returns the most serious cause that applies now, apart from LogStalled.
-func (r *Replica) diagnose() Cause {
-	c := &r.condition
+func (c *conditionWatch) diagnose(o observation) Cause {
 	if c.logExhausted.Swap(false) {
-		r.noteShortage()
+		c.noteShortage()
 	}
-	applied := r.applied.Load()
-	if applied != c.applied || applied >= r.commit.Load() {
-		c.applied, c.appliedAt = applied, r.ticks
+	if o.applied != c.applied || o.applied >= o.commit {
+		c.applied, c.appliedAt = o.applied, c.ticks
 	}
-	c.commitStalled = r.isCommitStalled()
+	c.commitStalled = c.isCommitStalled(o)
 	switch {
-	case r.ticks-c.appliedAt > applyStallTimeouts*r.cfg.ElectionTicks:
+	case c.ticks-c.appliedAt > applyStallTimeouts*c.cfg.ElectionTicks:
 		return ApplyStalled
-	case r.isOutOfSpace():
+	case c.isOutOfSpace():
 		return OutOfSpace
-	case applied < c.stuckBelow.Load():
+	case o.applied < c.stuckBelow.Load():
 		return SnapshotFailed
 	case c.diskFull.Load():
 		return DiskFull
@@ -219,100 +227,97 @@ func (r *Replica) diagnose() Cause {
 	return Healthy
 }
 
-// updateCondition recomputes and publishes this member's condition. It runs on each tick.
-func (r *Replica) updateCondition() {
-	c := &r.condition
-	other := r.diagnose()
+// update recomputes and publishes this member's condition. It runs on each tick.
+func (c *conditionWatch) update(o observation) {
+	c.ticks = o.ticks
+	other := c.diagnose(o)
 	c.Cause = other
-	if r.logStalled {
+	if o.logStalled {
 		c.Cause = LogStalled
-		c.stallReportedUntil = r.ticks + stallMemory*r.cfg.ElectionTicks
+		c.stallReportedUntil = c.ticks + stallMemory*c.cfg.ElectionTicks
 	} else {
-		c.logMovedAt = r.ticks
+		c.logMovedAt = c.ticks
 	}
 	if c.diverged.Load() {
 		c.Cause = Diverged
 	}
-	if r.isClusterHealthier() {
+	if c.isClusterHealthier(o.state) {
 		c.clusterHealthierFor++
-		c.clusterHealthierAt = r.ticks
+		c.clusterHealthierAt = c.ticks
 	} else {
 		c.clusterHealthierFor = 0
 	}
 	switch {
 	case c.Cause == Diverged:
 		c.Withdrawn = true
-	case c.Cause.severity() == working || r.ticks-c.clusterHealthierAt > electionGrace*r.cfg.ElectionTicks:
+	case c.Cause.severity() == working || c.ticks-c.clusterHealthierAt > electionGrace*c.cfg.ElectionTicks:
 		c.Withdrawn = false
-	case c.clusterHealthierFor > r.withdrawalTicks():
+	case c.clusterHealthierFor > c.withdrawalTicks():
 		c.Withdrawn = true
 	}
 	now := c.Condition
-	if r.isMerelySlow(other) {
+	if c.isMerelySlow(o, other) {
 		now = Condition{}
 	}
-	if now == r.Condition() {
+	if now == c.load() {
 		return
 	}
 	c.published.Store(&now)
-	if r.cfg.Hooks.ConditionChanged != nil {
-		r.cfg.Hooks.ConditionChanged()
+	if c.cfg.Hooks.ConditionChanged != nil {
+		c.cfg.Hooks.ConditionChanged()
 	}
 }
 
 // isMerelySlow reports whether the raft log is stalled but clients have no reason to switch to another member:
 // nothing else is wrong, the cluster still commits, and the cluster has not been better off than this member
 // for long.
-func (r *Replica) isMerelySlow(other Cause) bool {
-	c := &r.condition
-	return r.logStalled && other == Healthy && !c.Withdrawn && c.clusterHealthierFor <= r.cfg.ElectionTicks
+func (c *conditionWatch) isMerelySlow(o observation, other Cause) bool {
+	return o.logStalled && other == Healthy && !c.Withdrawn && c.clusterHealthierFor <= c.cfg.ElectionTicks
 }
 
 // withdrawalTicks returns how long the cluster must be better off before this member withdraws.
-func (r *Replica) withdrawalTicks() int {
-	if cause := r.condition.Cause; cause == LogStalled || cause == ApplyStalled {
-		return r.stallTimeoutTicks()
+func (c *conditionWatch) withdrawalTicks() int {
+	if cause := c.Cause; cause == LogStalled || cause == ApplyStalled {
+		return c.stallTimeoutTicks()
 	}
-	return 2 * r.cfg.ElectionTicks
+	return 2 * c.cfg.ElectionTicks
 }
 
 // isClusterHealthier reports whether this member follows a leader that, together with a quorum, is better
 // off than this member. A cluster that commits, however slowly, is better off than a member whose raft
 // log has not moved for a request timeout.
-func (r *Replica) isClusterHealthier() bool {
-	c := &r.condition
+func (c *conditionWatch) isClusterHealthier(st State) bool {
 	own := c.Cause.severity()
-	if r.ticks-c.logMovedAt > r.stallTimeoutTicks() {
+	if c.ticks-c.logMovedAt > c.stallTimeoutTicks() {
 		own = stuck
 	}
-	return !r.state.IsLeader && r.state.Leader != 0 && r.isRecent(c.cluster) && c.cluster.severity < own
+	return !st.IsLeader && st.Leader != 0 && c.isRecent(c.cluster) && c.cluster.severity < own
 }
 
-func (r *Replica) isRecent(rep report) bool { return r.ticks-rep.at <= r.cfg.ElectionTicks }
+func (c *conditionWatch) isRecent(rep report) bool { return c.ticks-rep.at <= c.cfg.ElectionTicks }
 
 // defersCampaign reports whether this member leaves the next election to healthier members. It does
 // campaign eventually, because the others may be no healthier, or this member may have the longest log.
-func (r *Replica) defersCampaign() bool {
-	own := r.condition.Cause.severity()
-	if own == working || r.state.IsLeader {
+func (c *conditionWatch) defersCampaign(st State) bool {
+	own := c.Cause.severity()
+	if own == working || st.IsLeader {
 		return false
 	}
 	timeouts := electionGrace + int(own-degraded)
-	return r.ticks-r.condition.cluster.at <= timeouts*r.cfg.ElectionTicks
+	return c.ticks-c.cluster.at <= timeouts*c.cfg.ElectionTicks
 }
 
 // readSeverity records the severity carried by a heartbeat or a heartbeat response.
-func (r *Replica) readSeverity(m *pb.Message) {
-	c := &r.condition
-	if m.GetTerm() < uint64(r.state.Term) {
+func (c *conditionWatch) readSeverity(m *pb.Message, st State, conf *pb.ConfState) {
+	if m.GetTerm() < uint64(st.Term) {
 		return
 	}
-	rep := report{severity: min(severity(m.GetRejectHint()), stuck), at: r.ticks}
+	rep := report{severity: min(severity(m.GetRejectHint()), stuck), at: c.ticks}
 	switch m.GetType() {
 	case pb.MsgHeartbeat:
 		c.cluster = rep
 	case pb.MsgHeartbeatResp:
-		if !slices.Contains(r.conf.GetVoters(), m.GetFrom()) && !slices.Contains(r.conf.GetLearners(), m.GetFrom()) {
+		if !slices.Contains(conf.GetVoters(), m.GetFrom()) && !slices.Contains(conf.GetLearners(), m.GetFrom()) {
 			return
 		}
 		if c.followers == nil {
@@ -324,17 +329,17 @@ func (r *Replica) readSeverity(m *pb.Message) {
 }
 
 // writeSeverity adds the severity to an outgoing heartbeat or heartbeat response.
-func (r *Replica) writeSeverity(m *pb.Message) {
+func (c *conditionWatch) writeSeverity(m *pb.Message, conf *pb.ConfState) {
 	s := working
 	switch m.GetType() {
 	case pb.MsgHeartbeat:
-		s = max(r.condition.Cause.severity(), r.quorumSeverity(r.condition.Cause.severity()))
-		if r.condition.commitStalled {
+		s = max(c.Cause.severity(), c.quorumSeverity(conf, c.Cause.severity()))
+		if c.commitStalled {
 			s = stuck
 		}
 	case pb.MsgHeartbeatResp:
-		s = r.condition.Cause.severity()
-		if r.ticks < r.condition.stallReportedUntil {
+		s = c.Cause.severity()
+		if c.ticks < c.stallReportedUntil {
 			s = disabled
 		}
 	}
@@ -345,24 +350,24 @@ func (r *Replica) writeSeverity(m *pb.Message) {
 
 // severityOf returns the severity that another voter last reported to this leader. A voter that does not
 // respond counts as disabled.
-func (r *Replica) severityOf(id base.MemberID) severity {
-	rep, ok := r.condition.followers[id]
-	if !ok || !r.isRecent(rep) {
+func (c *conditionWatch) severityOf(id base.MemberID) severity {
+	rep, ok := c.followers[id]
+	if !ok || !c.isRecent(rep) {
 		return disabled
 	}
 	return rep.severity
 }
 
-// quorumSeverity returns the worst severity in the healthiest quorum of voters. The argument is used as
+// quorumSeverity returns the worst severity in the healthiest quorum of voters. The own argument is used as
 // this member's severity.
-func (r *Replica) quorumSeverity(own severity) severity {
-	voters := r.conf.GetVoters()
+func (c *conditionWatch) quorumSeverity(conf *pb.ConfState, own severity) severity {
+	voters := conf.GetVoters()
 	var count [disabled + 1]int
 	for _, id := range voters {
-		if base.MemberID(id) == r.cfg.ID {
+		if base.MemberID(id) == c.cfg.ID {
 			count[own]++
 		} else {
-			count[r.severityOf(base.MemberID(id))]++
+			count[c.severityOf(base.MemberID(id))]++
 		}
 	}
 	switch quorum := len(voters)/2 + 1; {

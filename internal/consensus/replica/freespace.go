@@ -99,7 +99,7 @@ func (r *Replica) fitsMachine(ents ...*pb.Entry) fit {
 		return fitsLater // a pass follows when something is applied
 	}
 	r.cfg.Machine.LogFull()
-	r.noteShortage()
+	r.condition.noteShortage()
 	return tooLarge
 }
 

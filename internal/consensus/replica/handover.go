@@ -40,9 +40,9 @@ func (r *Replica) handOverIfWorseOff() {
 		return
 	case h.silent:
 		return // the followers' reports age without heartbeats, so they no longer decide
-	case cause == Diverged && r.quorumSeverity(working) < disabled:
+	case cause == Diverged && r.condition.quorumSeverity(r.conf, working) < disabled:
 		// This member's raft log is intact, so the member can be part of the next leader's quorum.
-	case r.quorumSeverity(disabled) >= cause.severity():
+	case r.condition.quorumSeverity(r.conf, disabled) >= cause.severity():
 		*h = handover{}
 		return
 	case cause == LogStalled && h.waited < stallReportDelay*r.cfg.HeartbeatTicks:
@@ -89,7 +89,7 @@ func (r *Replica) handOver(why string, worst severity, except []base.MemberID) b
 	var to base.MemberID
 	for _, voter := range r.conf.GetVoters() {
 		id := base.MemberID(voter)
-		s := r.severityOf(id)
+		s := r.condition.severityOf(id)
 		if id == r.cfg.ID || s > worst || slices.Contains(except, id) {
 			continue
 		}

@@ -54,7 +54,10 @@ func (r *Replica) tick() {
 	defer r.stopIfUnreadable()
 	r.ticks++
 	r.watchDisk(r.cfg.Clock.Now())
-	r.updateCondition()
+	r.condition.update(observation{
+		ticks: r.ticks, state: r.state, logStalled: r.logStalled,
+		commit: r.commit.Load(), applied: r.applied.Load(), lastQueued: r.lastQueued,
+	})
 	r.handOverIfWorseOff()
 	r.handOverIfUnreachable()
 	if applied := r.applied.Load(); applied != r.reported && r.cfg.Advanced != nil {
@@ -64,7 +67,7 @@ func (r *Replica) tick() {
 	if r.logStalled && !r.state.IsLeader {
 		return // it could not store its own vote
 	}
-	if r.defersCampaign() {
+	if r.condition.defersCampaign(r.state) {
 		// Raft's clock must still advance, because a follower ignores requests for its vote until
 		// an election timeout has passed without a heartbeat.
 		r.rn.TickQuiesced()
@@ -283,7 +286,7 @@ func (r *Replica) route(msgs []*pb.Message) (out []*pb.Message) {
 			if m.GetType() == pb.MsgHeartbeat {
 				r.observeHeartbeat(base.MemberID(m.GetTo()))
 			}
-			r.writeSeverity(m)
+			r.condition.writeSeverity(m, r.conf)
 			out = append(out, m)
 		}
 	}

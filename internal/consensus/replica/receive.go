@@ -127,7 +127,7 @@ func (r *Replica) SnapshotSent(id base.MemberID, ok bool) {
 func (r *Replica) receive(msgs []*pb.Message) {
 	for _, m := range msgs {
 		r.heard(m)
-		r.readSeverity(m)
+		r.condition.readSeverity(m, r.state, r.conf)
 		r.compareApplied(m)
 		switch {
 		case m.GetType() == pb.MsgApp && (r.fitsMachine(m.Entries...) != fits || !r.logSpace.takeAll(m.Entries)):
@@ -136,7 +136,7 @@ func (r *Replica) receive(msgs []*pb.Message) {
 			r.forwarded.add(m, &r.cfg)
 		case m.GetType() == pb.MsgSnap:
 			r.receiveSnapshot(m)
-		case m.GetType() == pb.MsgTimeoutNow && (r.logStalled || r.isClusterHealthier()):
+		case m.GetType() == pb.MsgTimeoutNow && (r.logStalled || r.condition.isClusterHealthier(r.state)):
 			r.log.Warn("declined to take over the leadership", zap.Stringer("reason", r.condition.Cause))
 		case m.GetType() == pb.MsgTransferLeader:
 			// Strip the term, because raft panics when it forwards a request that has one.
@@ -193,7 +193,7 @@ func (r *Replica) takeForwarded() {
 			// The sender would learn nothing until it timed out, so the shortage takes effect immediately. The
 			// proposal is kept for the next leader if a healthy voter can take over.
 			r.condition.shortSince = r.ticks - r.cfg.ElectionTicks
-			if r.quorumSeverity(disabled) != working {
+			if r.condition.quorumSeverity(r.conf, disabled) != working {
 				r.dropped(m.GetType())
 				continue
 			}

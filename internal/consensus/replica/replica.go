@@ -107,6 +107,7 @@ func New(cfg Config) (_ *Replica, err error) {
 		cfg: cfg, log: cfg.Logger, storage: st, inbox: newInbox(),
 		logq: newQueue(), applyq: newQueue(), stop: make(chan struct{}),
 	}
+	r.condition.cfg = &r.cfg
 	r.rn, err = raft.NewRawNode(&raft.Config{
 		ID:                        uint64(cfg.ID),
 		ElectionTick:              cfg.ElectionTicks,
