@@ -63,6 +63,7 @@ func (m *Member) newBackups(c scheduler.Config) *scheduler.Manager {
 	c.OnDuty, c.Withdrawn, c.CheckRoot = m.MakesBackups, s.Health.Withdrawn, s.Callers().CheckRoot
 	c.Machine, c.Member, c.RaftLog = m.r.machine, s, m.r.wal
 	c.Generation, c.Hashes, c.History = s.Generation, s.HashCheck, s.Space
+	c.Capture = s.Applier.Capture
 	c.WriteDB = func(ctx context.Context, w io.Writer, st *transfer.State) error {
 		return s.CatchUp.WriteDB(ctx, w, transfer.DBOptions{StorageVersion: s.Versions.Storage()}, st)
 	}

@@ -32,7 +32,11 @@ import (
 	"keelson/internal/ops/scrub"
 	"keelson/internal/server"
 	"keelson/internal/server/admission"
+	"keelson/internal/server/authsvc"
 	"keelson/internal/server/autocompact"
+	"keelson/internal/server/checkpointer"
+	"keelson/internal/server/compactor"
+	"keelson/internal/server/hashcheck"
 	"keelson/internal/state/auth"
 	"keelson/internal/state/mvcc"
 	"keelson/internal/state/transfer"
@@ -285,9 +289,6 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 		Peers:            m.peers,
 		LaxReconfig:      !m.cfg.Cluster.StrictReconfig,
 		DowngradeCheck:   m.cfg.Cluster.DowngradeCheck,
-		CorruptCheck:     m.cfg.Checks.Corrupt,
-		CompactHashCheck: compactHashCheck(m.cfg),
-		DigestInterval:   m.cfg.Scrub.Digests,
 		Retention:        autocompact.Policy{Period: m.cfg.Compaction.Period, Revisions: m.cfg.Compaction.Revisions},
 		MemberID:         m.r.memberID,
 		ClusterID:        m.r.clusterID,
@@ -310,7 +311,6 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 		Logger:           m.out.Logger,
 		Metrics:          m.out.Metrics.ServerHooks(),
 		ClusterMetrics:   m.out.Metrics.ServerHooks(),
-		Start:            m.out.Clock.Now(),
 		Version:          config.Version,
 		StorageVersion:   storageVersion(),
 		ElectionTimeout:  m.cfg.Raft.ElectionTimeout(),
@@ -318,22 +318,26 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 		MaxRequestBytes:  int(m.cfg.Limits.MaxRequestBytes),
 		PriorityRequests: m.cfg.Gates.Enabled(config.GatePriorityRequest),
 		LeaseCheckpoints: m.cfg.Gates.Enabled(config.GateLeaseCheckpoint),
-		CompactionBatch:  m.cfg.Storage.CompactionBatchLimit,
-		CompactionPause:  m.cfg.Storage.CompactionSleep,
-		SnapshotCount:    m.cfg.Raft.SnapshotCount,
-		SnapshotBytes:    cmp.Or(m.out.Sizes.CheckpointBytes, checkpointBytes),
-		IndexRecords:     cmp.Or(m.out.Sizes.IndexRecords, indexRecords),
-		IndexBytes:       cmp.Or(m.out.Sizes.IndexBytes, indexBytes),
-		CatchUpEntries:   m.cfg.Raft.SnapshotCatchUpEntries,
 		SlowApply:        m.cfg.Warn.Apply,
 		HideKeys:         !m.cfg.LogKeys,
 		Guard:            m.out.Metrics.Guard,
 		Tokens:           m.tokens,
-		Logged:           m.r.logged(),
-		LoggedTerm:       m.r.loggedTerm(),
-		BcryptCost:       m.bcryptCost(),
 		ClientCertAuth:   m.cfg.ClientTLS.ClientCertAuth,
-		OpenPeerURLs:     m.cfg.OpenPeerURLs(),
+		Checks: hashcheck.Intervals{
+			Interval: m.cfg.Checks.Corrupt, CompactionInterval: compactHashCheck(m.cfg), DigestInterval: m.cfg.Scrub.Digests,
+		},
+		Compaction: compactor.Pace{Batch: m.cfg.Storage.CompactionBatchLimit, Pause: m.cfg.Storage.CompactionSleep},
+		Checkpointing: checkpointer.Policy{
+			Entries:        m.cfg.Raft.SnapshotCount,
+			Bytes:          cmp.Or(m.out.Sizes.CheckpointBytes, checkpointBytes),
+			IndexRecords:   cmp.Or(m.out.Sizes.IndexRecords, indexRecords),
+			IndexBytes:     cmp.Or(m.out.Sizes.IndexBytes, indexBytes),
+			CatchUpEntries: m.cfg.Raft.SnapshotCatchUpEntries,
+		},
+		Logins: authsvc.Options{
+			Recovered: m.r.logged(), RecoveredTerm: m.r.loggedTerm(),
+			BcryptCost: m.bcryptCost(), OpenPeerURLs: m.cfg.OpenPeerURLs(),
+		},
 		Receive: transfer.Options{
 			Keys: m.r.ring.Keys(), Repair: recordSource(m.records),
 			NoSync:       m.cfg.Storage.UnsafeNoFsync,
@@ -392,15 +396,16 @@ func (m *Member) newReplica() (*replica.Replica, error) {
 	c := replica.Config{
 		ID:        m.r.memberID,
 		Log:       timedLog{m.r.wal, m.traffic},
-		Machine:   m.Server,
-		Snapshots: m.Server,
+		Machine:   m.Server.Applier,
+		Snapshots: m.Server.Applier,
 		Transport: m.peers,
 		Connected: m.peers.connected,
-		Advanced:  m.Server.Advanced,
+		Advanced:  m.Server.Applier.Advanced,
 		Clock:     m.out.Clock,
 		Logger:    m.out.Logger,
 		Hooks: replica.Hooks{
-			HeartbeatLate: m.out.Metrics.ServerHooks().HeartbeatLate, ConditionChanged: m.Server.ConditionChanged,
+			HeartbeatLate:    m.out.Metrics.ServerHooks().HeartbeatLate,
+			ConditionChanged: m.Server.Applier.ConditionChanged,
 		},
 		Tick:            m.cfg.Raft.Heartbeat(),
 		ElectionTicks:   m.cfg.Raft.ElectionTicks(),

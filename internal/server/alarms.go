@@ -11,20 +11,21 @@ type shownAlarms map[alarm.Alarm]struct{}
 
 // showAlarms updates the alarm metrics at startup, after an alarm entry and after a snapshot is installed. It
 // runs on the apply goroutine.
-func (s *Server) showAlarms() {
+func (a *Applier) showAlarms() {
+	s := a.s
 	raised := shownAlarms{}
-	for _, a := range s.cfg.Machine.Alarms.List(alarm.None) {
-		raised[a] = struct{}{}
-		if _, shown := s.alarms[a]; !shown {
-			s.cfg.Metrics.Alarm(a.Member, a.Kind.String(), true)
-			s.log.Warn("alarm raised", zap.String("alarm", a.Kind.String()), zap.Stringer("from", a.Member))
+	for _, al := range s.cfg.Machine.Alarms.List(alarm.None) {
+		raised[al] = struct{}{}
+		if _, shown := a.alarms[al]; !shown {
+			s.cfg.Metrics.Alarm(al.Member, al.Kind.String(), true)
+			s.log.Warn("alarm raised", zap.String("alarm", al.Kind.String()), zap.Stringer("from", al.Member))
 		}
 	}
-	for a := range s.alarms {
-		if _, still := raised[a]; !still {
-			s.cfg.Metrics.Alarm(a.Member, a.Kind.String(), false)
-			s.log.Warn("alarm disarmed", zap.String("alarm", a.Kind.String()), zap.Stringer("from", a.Member))
+	for al := range a.alarms {
+		if _, still := raised[al]; !still {
+			s.cfg.Metrics.Alarm(al.Member, al.Kind.String(), false)
+			s.log.Warn("alarm disarmed", zap.String("alarm", al.Kind.String()), zap.Stringer("from", al.Member))
 		}
 	}
-	s.alarms = raised
+	a.alarms = raised
 }

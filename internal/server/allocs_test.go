@@ -38,7 +38,7 @@ func (c *quietCompletion) Peer() *peer.Peer { return c.from }
 // TestPutAllocations limits the allocations of a put along its whole path: PutAsync, raft, a log on a simulated
 // disk, the state machine and the response.
 func TestPutAllocations(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { c.SnapshotCount = 1 << 40 })
+	f := newFixture(t, true, func(c *Config) { c.Checkpointing.Entries = 1 << 40 })
 	const keys = 1024
 	var reqs []*wire.PutRequest
 	for i := range keys {

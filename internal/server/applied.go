@@ -3,14 +3,9 @@ package server
 import (
 	"time"
 
-	pb "go.etcd.io/raft/v3/raftpb"
-	"go.uber.org/zap"
-
-	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
 	"keelson/internal/state"
-	"keelson/internal/state/mvcc"
 )
 
 // span is a period of time.
@@ -23,62 +18,6 @@ type pendingResponse struct {
 	w        *waiter
 	out      outcome
 	from, to int // bounds in Server.encoded, if the response is stored there
-}
-
-// Apply applies a batch of committed entries. Responses are sent after the new view is published, so that a
-// client can read what it wrote.
-func (s *Server) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState) error {
-	start := s.cfg.Clock.Now()
-	from := start
-	var ops state.Operations
-	compacted := int64(mvcc.NeverCompacted)
-	s.cfg.Machine.BeginBatch()
-	for _, e := range ents {
-		res, err := s.cfg.Machine.Apply(e, s.waiters.has)
-		if err != nil {
-			s.respondFailed()
-			return err
-		}
-		at := span{from, s.cfg.Clock.Now()}
-		from = at.to
-		if res.IsConf {
-			conf(res.Conf)
-			s.Cluster.Changed(&res)
-		}
-		s.appliedTerm = base.Term(e.GetTerm())
-		s.digests.Note(base.Index(e.GetIndex()), s.kv.Digest())
-		s.checkpoints.Applied(e)
-		ops.Add(res.Done)
-		if res.Compaction.Accepted {
-			compacted = res.Compaction.Revision
-			s.compactor.Begin()
-		}
-		if err := s.follow(e, &res); err != nil {
-			s.respondFailed()
-			return err
-		}
-		size := s.prepare(&res, at)
-		s.slow.EntryApplied(e, &res, at.took(), size)
-	}
-	// As in etcd, a write is counted before any client can see it.
-	s.cfg.Metrics.Operation(ops.Puts, ops.Deletes, ops.Txns, ops.Ranges, ops.PutBytes)
-	batch := s.kv.Publish()
-	index := ents[len(ents)-1].GetIndex()
-	s.applied.Store(index)
-	s.Space.BatchApplied(start)
-	if len(batch.Events) > 0 {
-		s.cfg.Hub.Publish(batch)
-	}
-	if compacted != mvcc.NeverCompacted {
-		s.cfg.Hub.Compacted(compacted)
-	}
-	s.reads.AppliedTo(base.Index(index))
-	s.wakeIf(s.Queues.Dispatch(from))
-	s.respondAll()
-	s.respondDeferred()
-	s.slow.BatchApplied(s.cfg.Clock.Now().Sub(start), len(ents))
-	s.checkpoints.BatchApplied()
-	return nil
 }
 
 // respondAll sends the responses of the batch.
@@ -118,43 +57,6 @@ func (s *Server) respondFailed() {
 
 // keepEncoded is the capacity of the largest response buffer that is kept between batches.
 const keepEncoded = 1 << 20
-
-// follow tells the server's components what an entry has changed.
-func (s *Server) follow(e *pb.Entry, res *state.Result) error {
-	switch {
-	case res.Granted.ID != 0, res.Revoked != 0, res.Checkpoints != nil:
-		s.Leases.Applied(res)
-	case res.Version != "":
-		if err := s.Versions.Changed(res.VersionBefore, res.Version); err != nil {
-			return &state.InvalidEntryError{Err: err}
-		}
-	case res.SkippedV2Write:
-		s.warnOfV2Write(e)
-	case e.GetType() == pb.EntryNormal && len(e.Data) == 0:
-		s.firstOfTerm(base.Term(e.GetTerm()))
-	}
-	if res.Kind == wire.KindAlarm && res.Err == nil {
-		s.showAlarms()
-	}
-	if res.Kind == wire.KindClusterMemberAttrSet {
-		s.Generation.Applied()
-	}
-	if res.Auth != nil {
-		s.Users.Applied(base.Index(e.GetIndex()), base.Term(e.GetTerm()), res.Auth)
-	}
-	return nil
-}
-
-// warnOfV2Write tells the operator, at most once a minute, that clients still write v2 keys.
-func (s *Server) warnOfV2Write(e *pb.Entry) {
-	now := s.cfg.Clock.Now()
-	if !s.v2Warned.IsZero() && now.Sub(s.v2Warned) < time.Minute {
-		return
-	}
-	s.v2Warned = now
-	s.log.Warn("skipped a write to the v2 API of an etcd member; Keelson does not store v2 keys, "+
-		"so copy them to the v3 API before you migrate more members", zap.Uint64("index", e.GetIndex()))
-}
 
 // prepare encodes the response to an entry if the entry has a waiter on this member. It must run before
 // Publish, which may invalidate the bytes of the result. It returns the size of the response, or 0 if the size
@@ -248,18 +150,3 @@ func (s *Server) encode(res *state.Result) *wire.Frame {
 	}
 	return nil
 }
-
-// Background runs on the apply goroutine between batches. It runs a task queued by OnApply, or the next step of a
-// compaction.
-func (s *Server) Background() (more bool, err error) {
-	select {
-	case task := <-s.tasks:
-		task()
-		return true, nil
-	default:
-	}
-	return false, s.compactor.Step()
-}
-
-// ReadIndex is called by the replica with the response to a read-index request.
-func (s *Server) ReadIndex(id uint64, index base.Index) { s.reads.Deliver(id, index) }

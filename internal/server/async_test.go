@@ -437,7 +437,7 @@ func TestFailedBatchGetsResponses(t *testing.T) {
 		t,
 		f.OnApply(
 			t.Context(),
-			func() { err = f.Apply([]*raftpb.Entry{entry(next, good), entry(next+1, []byte{0xff})}, nil) },
+			func() { err = f.Applier.Apply([]*raftpb.Entry{entry(next, good), entry(next+1, []byte{0xff})}, nil) },
 		),
 	)
 	if err == nil {

@@ -23,6 +23,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
+	"keelson/internal/server/authsvc"
 	"keelson/internal/server/caller"
 	"keelson/internal/state/auth"
 	"keelson/internal/testing/fakeclock"
@@ -32,7 +33,7 @@ import (
 func withUsers(t *testing.T, c *Config) {
 	t.Helper()
 	var err error
-	c.BcryptCost = 4
+	c.Logins.BcryptCost = 4
 	c.Tokens, err = auth.NewTokens(
 		auth.TokenConfig{Kind: "simple", Now: c.Clock.(*fakeclock.Clock).Now, Secret: rand.Reader},
 	)
@@ -372,7 +373,9 @@ func TestTokensOfMembers(t *testing.T) {
 	}
 	tokens := l.cfg.Tokens
 	tokens.ForgetAll()
-	l.Users.Recovered, l.Users.RecoveredTerm = l.Applied()+1, l.rep.State().Term
+	restarted := l.usersConfig()
+	restarted.Recovered, restarted.RecoveredTerm = l.Applied()+1, l.rep.State().Term
+	must(t, l.OnApply(t.Context(), func() { l.Users = authsvc.New(restarted) }))
 	result(c, "another login", later(func() error { token = login(t, l.Server, "ann", "a"); return nil }))
 	if _, ok := tokens.Identify(token, 1); ok {
 		t.Error("a login from before startup produced a valid token")
@@ -485,7 +488,7 @@ func TestOpenPeerPortIsWarnedOf(t *testing.T) {
 	for _, urls := range [][]string{nil, {"http://10.0.0.1:2380"}} {
 		f, lines := observed(t, func(c *Config) {
 			withUsers(t, c)
-			c.OpenPeerURLs = urls
+			c.Logins.OpenPeerURLs = urls
 		})
 		warnings := func() (n int) {
 			for _, l := range lines.All() {

@@ -21,6 +21,7 @@ import (
 	"keelson/internal/base/wire"
 	"keelson/internal/consensus/replica"
 	"keelson/internal/server/caller"
+	"keelson/internal/server/checkpointer"
 	"keelson/internal/state"
 	"keelson/internal/state/alarm"
 	"keelson/internal/state/auth"
@@ -74,20 +75,18 @@ func benchServer(b *testing.B) *Server {
 		Clock:           clk,
 		Logger:          zap.NewNop(),
 		Metrics:         quiet{},
-		Start:           clk.Now(),
 		Version:         "3.7.1",
 		StorageVersion:  "3.7.0",
 		ElectionTimeout: time.Second,
 		QuotaBytes:      -1,
 		MaxRequestBytes: 1 << 20,
 		ResponseBudget:  1 << 20,
-		SnapshotCount:   100000,
-		SnapshotBytes:   1 << 30,
-		CatchUpEntries:  5000,
+		Checkpointing:   checkpointer.Policy{Entries: 100000, Bytes: 1 << 30, CatchUpEntries: 5000},
 		SlowApply:       time.Second,
 	})
 	rep, err := replica.New(replica.Config{
-		ID: ownID, Log: w, Machine: s, Snapshots: s, Transport: noTransport{}, Clock: clk, Logger: zap.NewNop(),
+		ID: ownID, Log: w, Machine: s.Applier, Snapshots: s.Applier, Transport: noTransport{},
+		Clock: clk, Logger: zap.NewNop(),
 		Tick: 100 * time.Millisecond, ElectionTicks: 10, HeartbeatTicks: 1, PreVote: true,
 		Bootstrap: []replica.Peer{{ID: ownID, Context: []byte(`{"id":4660,"peerURLs":["http://a"],"name":"m"}`)}},
 	})

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
+	"keelson/internal/base"
 	"keelson/internal/server/catchup"
 	"keelson/internal/server/hashcheck"
 	"keelson/internal/state/mvcc"
@@ -16,32 +17,27 @@ import (
 )
 
 // SendSnapshot implements replica.Snapshots, as do SnapshotIgnored and Install.
-func (s *Server) SendSnapshot(m *pb.Message) { s.CatchUp.Send(m) }
+func (a *Applier) SendSnapshot(m *pb.Message) { a.s.CatchUp.Send(m) }
 
 // SnapshotIgnored deletes the data of a received snapshot that raft has ignored.
-func (s *Server) SnapshotIgnored(snapshot *pb.Snapshot) { s.CatchUp.Ignore(snapshot) }
-
-// purgeRaftLog deletes the released files of the raft log, which only --max-wals keeps.
-func (s *Server) purgeRaftLog() {
-	if err := s.cfg.WAL.PurgeReleased(); err != nil {
-		s.log.Warn("failed to delete released files of the raft log", zap.Error(err))
-	}
-}
+func (a *Applier) SnapshotIgnored(snapshot *pb.Snapshot) { a.s.CatchUp.Ignore(snapshot) }
 
 // catchupMember adapts Server to catchup.Member.
-type catchupMember struct{ *Server }
+type catchupMember struct{ s *Server }
 
-func (m catchupMember) StorageVersion() string { return m.Versions.Storage() }
+func (m catchupMember) Applied() base.Index { return m.s.Applied() }
+
+func (m catchupMember) StorageVersion() string { return m.s.Versions.Storage() }
 
 func (m catchupMember) CheckVersion(cluster string) error {
-	if !m.Versions.Understands(cluster) {
-		return fmt.Errorf("the cluster has version %s, this member's is %s", cluster, m.cfg.Version)
+	if !m.s.Versions.Understands(cluster) {
+		return fmt.Errorf("the cluster has version %s, this member's is %s", cluster, m.s.cfg.Version)
 	}
 	return nil
 }
 
 func (m catchupMember) Capture(ctx context.Context) (*transfer.State, func(), error) {
-	ck, v, err := m.Server.Capture(ctx)
+	ck, v, err := m.s.Applier.Capture(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -50,14 +46,15 @@ func (m catchupMember) Capture(ctx context.Context) (*transfer.State, func(), er
 
 // Capture returns the state as of the last applied entry, without the checkpoint's Log. The caller
 // releases the view, whose files stay on disk until then.
-func (s *Server) Capture(ctx context.Context) (checkpoint.Checkpoint, *mvcc.View, error) {
+func (a *Applier) Capture(ctx context.Context) (checkpoint.Checkpoint, *mvcc.View, error) {
+	s := a.s
 	var ck checkpoint.Checkpoint
 	var v *mvcc.View
 	var failed error
 	err := s.OnApply(ctx, func() {
 		conf := s.cfg.Machine.Members.ConfState()
 		conf.AutoLeave = proto.Bool(false) // as etcd writes it
-		ck, failed = s.Describe(s.kv.Capture(), conf)
+		ck, failed = a.Describe(s.kv.Capture(), conf)
 		if failed == nil {
 			v = s.kv.View()
 		}
@@ -69,9 +66,10 @@ func (s *Server) Capture(ctx context.Context) (checkpoint.Checkpoint, *mvcc.View
 }
 
 // Describe returns a checkpoint of the applied state, with its Log field unset. It runs on the apply goroutine.
-func (s *Server) Describe(pos mvcc.Position, conf *pb.ConfState) (ck checkpoint.Checkpoint, err error) {
+func (a *Applier) Describe(pos mvcc.Position, conf *pb.ConfState) (ck checkpoint.Checkpoint, err error) {
+	s := a.s
 	ck = checkpoint.Checkpoint{
-		Applied: s.Applied(), AppliedTerm: s.appliedTerm,
+		Applied: s.Applied(), AppliedTerm: a.appliedTerm,
 		Revision: pos.Revision, CompactRev: pos.CompactRev, ScheduledCompact: pos.Scheduled,
 	}
 	generation, err := s.cfg.Machine.Generation.Section()
@@ -82,7 +80,7 @@ func (s *Server) Describe(pos mvcc.Position, conf *pb.ConfState) (ck checkpoint.
 		ck.Sections, err = s.cfg.Machine.Sections(pos.HashCache)
 		ck.Sections = append(ck.Sections, generation)
 		ck.Sections = append(ck.Sections, s.Operations.TimesSection())
-		if digest := s.digests.AppendTo(nil, s.kv.Digest()); digest != nil {
+		if digest := a.digests.AppendTo(nil, s.kv.Digest()); digest != nil {
 			ck.Sections = append(ck.Sections, checkpoint.Section{Name: hashcheck.SectionDigest, Data: digest})
 		}
 	}
@@ -90,3 +88,10 @@ func (s *Server) Describe(pos mvcc.Position, conf *pb.ConfState) (ck checkpoint.
 }
 
 var _ catchup.Member = catchupMember{}
+
+// purgeRaftLog deletes the released files of the raft log, which only --max-wals keeps.
+func (s *Server) purgeRaftLog() {
+	if err := s.cfg.WAL.PurgeReleased(); err != nil {
+		s.log.Warn("failed to delete released files of the raft log", zap.Error(err))
+	}
+}

@@ -57,7 +57,7 @@ func (f *fixture) until(step time.Duration, what string, so func() bool) {
 // TestPauseIsUsed checks that a checkpoint and an index file are written after the last write, and that no further
 // checkpoints or index files are written until the next write.
 func TestPauseIsUsed(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { c.IndexRecords, c.IndexBytes = 2, 100 })
+	f := newFixture(t, true, func(c *Config) { c.Checkpointing.IndexRecords, c.Checkpointing.IndexBytes = 2, 100 })
 	value := []byte(strings.Repeat("x", 400<<10))
 	for _, key := range []string{"a", "b", "a"} {
 		must(t, f.put(&pb.PutRequest{Key: []byte(key), Value: value}))
@@ -93,7 +93,7 @@ func TestPauseIsUsed(t *testing.T) {
 // commit index. Then nothing more is written.
 func TestCommitIsStoredInAPause(t *testing.T) {
 	// A checkpoint or an index file would also store the commit index.
-	f := newFixture(t, true, func(c *Config) { c.IndexRecords, c.IndexBytes = 1<<40, 1<<40 })
+	f := newFixture(t, true, func(c *Config) { c.Checkpointing.IndexRecords, c.Checkpointing.IndexBytes = 1<<40, 1<<40 })
 	must(t, f.put(&pb.PutRequest{Key: []byte("a"), Value: []byte("1")}))
 	stored := func() wal.Summary {
 		sum, err := wal.Verify(f.disk, "m/wal", nil)

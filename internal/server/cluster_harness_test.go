@@ -223,7 +223,7 @@ func (c *testCluster) leader() (l *node) {
 
 // applyTerm returns the term of the last applied entry.
 func (nd *node) applyTerm() (t base.Term) {
-	if nd.OnApply(context.Background(), func() { t = nd.appliedTerm }) != nil {
+	if nd.OnApply(context.Background(), func() { t = nd.Applier.appliedTerm }) != nil {
 		return 0
 	}
 	return t

@@ -98,8 +98,7 @@ func (s *Server) Bind(r *replica.Replica) {
 	})
 	s.compactor = compactor.New(compactor.Config{
 		KV:       s.kv,
-		Batch:    c.CompactionBatch,
-		Pause:    c.CompactionPause,
+		Pace:     c.Compaction,
 		Clock:    c.Clock,
 		Life:     s.life,
 		Logger:   s.log,
@@ -115,10 +114,10 @@ func (s *Server) Bind(r *replica.Replica) {
 		Clock:    c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
 	})
 	s.checkpoints = checkpointer.New(checkpointer.Config{
-		Member: s, Machine: c.Machine, Replica: r, WAL: c.WAL, Space: s.Space, Compactor: s.compactor,
+		Describe: s.Applier.Describe,
+		Member:   s, Machine: c.Machine, Replica: r, WAL: c.WAL, Space: s.Space, Compactor: s.compactor,
 		HoldsLog: func(below base.Index) bool { return s.CatchUp.HoldsLog(below) },
-		FS:       c.FS, Keys: c.Keys, Dir: c.SnapDir, Kept: c.Checkpoints, Entries: c.SnapshotCount, Bytes: c.SnapshotBytes,
-		CatchUpEntries: c.CatchUpEntries, IndexRecords: c.IndexRecords, IndexBytes: c.IndexBytes,
+		FS:       c.FS, Keys: c.Keys, Dir: c.SnapDir, Kept: c.Checkpoints, Policy: c.Checkpointing,
 		Clock: c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
 	})
 	s.Space.SetCheckpoints(s.checkpoints)
@@ -131,25 +130,23 @@ func (s *Server) Bind(r *replica.Replica) {
 		Policy: c.Retention, KV: s.kv, Leader: s.leader, Member: s, Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
 	s.HashCheck = hashcheck.New(hashcheck.Config{
-		ID:                 c.MemberID,
-		ClusterID:          c.ClusterID,
-		Interval:           c.CorruptCheck,
-		CompactionInterval: c.CompactHashCheck,
-		DigestInterval:     c.DigestInterval,
-		RequestTimeout:     c.requestTimeout(),
-		KV:                 s.kv,
-		Members:            c.Machine.Members,
-		Leader:             s.leader,
-		Peers:              s.peers,
-		Ready:              s.ready,
-		Digests:            &s.digests,
-		RequestCheckpoint:  s.checkpoints.Request,
-		SetDiverged:        r.SetDiverged,
-		Member:             s,
-		ReadError:          s.readError,
-		Clock:              c.Clock,
-		Life:               s.life,
-		Logger:             s.log,
+		ID:                c.MemberID,
+		ClusterID:         c.ClusterID,
+		Intervals:         c.Checks,
+		RequestTimeout:    c.requestTimeout(),
+		KV:                s.kv,
+		Members:           c.Machine.Members,
+		Leader:            s.leader,
+		Peers:             s.peers,
+		Ready:             s.ready,
+		Digests:           &s.Applier.digests,
+		RequestCheckpoint: s.checkpoints.Request,
+		SetDiverged:       r.SetDiverged,
+		Member:            s,
+		ReadError:         s.readError,
+		Clock:             c.Clock,
+		Life:              s.life,
+		Logger:            s.log,
 	})
 	s.HashCheck.RestoreDigests(c.Sections, c.Applied)
 	s.Cluster = membersvc.New(membersvc.Config{
@@ -191,6 +188,14 @@ func (s *Server) Bind(r *replica.Replica) {
 		Clock: c.Clock, Life: s.life, Guard: c.Guard,
 	})
 	s.Operations.RestoreTimes(c.Sections)
+}
+
+func (s *Server) usersConfig() authsvc.Config {
+	c := &s.cfg
+	return authsvc.Config{
+		Options: c.Logins, FairQueueing: c.Admission.Fair, Store: c.Machine.Auth, Tokens: c.Tokens,
+		Callers: s.callers, Member: s, Header: s.pbHeader, Metrics: c.Metrics, Logger: s.log,
+	}
 }
 
 func (s *Server) versionsConfig() versionsvc.Config {

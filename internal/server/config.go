@@ -15,6 +15,7 @@ import (
 	"keelson/internal/server/catchup"
 	"keelson/internal/server/checkpointer"
 	"keelson/internal/server/compactor"
+	"keelson/internal/server/hashcheck"
 	"keelson/internal/server/health"
 	"keelson/internal/server/leasesvc"
 	"keelson/internal/server/maintsvc"
@@ -71,11 +72,8 @@ type Config struct {
 	// DowngradeCheck is the interval at which the leader checks whether a downgrade is complete. Zero disables the
 	// check.
 	DowngradeCheck time.Duration
-	// CorruptCheck and CompactHashCheck are the intervals at which the leader compares the members' data. Zero
-	// disables the check. See package hashcheck.
-	CorruptCheck     time.Duration
-	CompactHashCheck time.Duration
-	DigestInterval   time.Duration // how often members compare their digests; 0 means never
+	// Checks says how often the members' data is compared.
+	Checks hashcheck.Intervals
 	// Retention is the history that automatic compaction keeps.
 	Retention autocompact.Policy
 
@@ -83,7 +81,6 @@ type Config struct {
 	Logger         *zap.Logger
 	Metrics        Metrics
 	ClusterMetrics ClusterMetrics // may be nil
-	Start          time.Time      // start time of the process, used for request IDs
 
 	Version         string // "3.7.1"
 	StorageVersion  string // "3.7.0"
@@ -91,15 +88,9 @@ type Config struct {
 	QuotaBytes      int64 // negative means no quota
 	MaxRequestBytes int
 	ResponseBudget  int64
-	SnapshotCount   uint64
-	SnapshotBytes   int64
-	// IndexRecords is the minimum number of revision log records for which an index file is worthwhile.
-	// IndexBytes is how many bytes of raft log are written between two index files.
-	IndexRecords   int64
-	IndexBytes     int64
-	CatchUpEntries uint64
-	SlowApply      time.Duration
-	HideKeys       bool // omit keys from log lines about requests
+	Checkpointing   checkpointer.Policy
+	SlowApply       time.Duration
+	HideKeys        bool // omit keys from log lines about requests
 	// Guard recovers panics of work that only observes the member. It may be nil.
 	Guard *lifecycle.Guard
 	// PriorityRequests keeps accepting lease revocations up to a higher apply lag than other requests.
@@ -107,21 +98,13 @@ type Config struct {
 	// LeaseCheckpoints replicates the remaining TTLs of long leases, see package leasesvc.
 	LeaseCheckpoints bool
 	Admission        admission.Config
-	// See compactor.Config.
-	CompactionBatch int
-	CompactionPause time.Duration
+	Compaction       compactor.Pace
 
-	// Tokens issues and checks user tokens. If it is nil, logins are rejected. Logins up to index Logged were
-	// already in the log at startup, and their simple tokens were lost with the previous process.
-	Tokens     auth.Tokens
-	Logged     base.Index
-	LoggedTerm base.Term // term of the entry at index Logged, or 0 if there is nothing to replay
-	// BcryptCost is the cost of password hashes.
-	BcryptCost int
+	// Tokens issues and checks user tokens. If it is nil, logins are rejected.
+	Tokens auth.Tokens
+	Logins authsvc.Options
 	// ClientCertAuth uses the common name of a client certificate as the user.
 	ClientCertAuth bool
-	// OpenPeerURLs are this member's peer URLs that accept any client as a member.
-	OpenPeerURLs []string
 
 	// Options for snapshots received from other members.
 	Receive   transfer.Options // StateDir defaults to the parent of SnapDir

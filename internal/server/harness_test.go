@@ -18,6 +18,7 @@ import (
 	"keelson/internal/consensus/replica"
 	"keelson/internal/server/admission"
 	"keelson/internal/server/caller"
+	"keelson/internal/server/checkpointer"
 	"keelson/internal/state"
 	"keelson/internal/state/alarm"
 	"keelson/internal/state/auth"
@@ -162,9 +163,9 @@ func buildFixture(t *testing.T, p plan) *fixture {
 		Origin:          base.Origin{Reason: base.ReasonBootstrap},
 		NewGenerationID: func() base.GenerationID { return base.GenerationID(p.id) },
 		Machine:         m, Log: log, WAL: w, Hub: hub, FS: disk, SnapDir: "m/snap",
-		Clock: clk, Logger: zap.NewNop(), Metrics: quiet{}, Start: clk.Now(), Version: "3.7.1", StorageVersion: "3.7.0",
+		Clock: clk, Logger: zap.NewNop(), Metrics: quiet{}, Version: "3.7.1", StorageVersion: "3.7.0",
 		ElectionTimeout: time.Second, QuotaBytes: -1, MaxRequestBytes: 1 << 20, ResponseBudget: 1 << 20,
-		SnapshotCount: 1000, SnapshotBytes: 1 << 30, CatchUpEntries: 10, SlowApply: time.Second,
+		Checkpointing: checkpointer.Policy{Entries: 1000, Bytes: 1 << 30, CatchUpEntries: 10}, SlowApply: time.Second,
 		Admission: admission.Config{Fair: true, MaxQueueTime: 5 * time.Second},
 	}
 	if p.adjust != nil {
@@ -172,7 +173,7 @@ func buildFixture(t *testing.T, p plan) *fixture {
 	}
 	f := &fixture{Server: New(cfg), t: t, clock: clk, disk: disk}
 	f.rep, err = replica.New(replica.Config{
-		ID: p.id, Log: w, Machine: f.Server, Snapshots: f.Server, Transport: p.transport, Clock: clk, Logger: cfg.Logger,
+		ID: p.id, Log: w, Machine: f.Applier, Snapshots: f.Applier, Transport: p.transport, Clock: clk, Logger: cfg.Logger,
 		Tick: 100 * time.Millisecond, ElectionTicks: 10, HeartbeatTicks: 1, PreVote: true, Bootstrap: p.bootstrap,
 	})
 	must(t, err)

@@ -90,7 +90,7 @@ func (c *testCluster) awaitAlarms(want string) {
 // TestPeriodicCheckFindsOtherData checks that the leader detects a follower with different data, and that
 // there is no alarm while all members have the same data.
 func TestPeriodicCheckFindsOtherData(t *testing.T) {
-	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { cfg.CorruptCheck = time.Minute })
+	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { cfg.Checks.Interval = time.Minute })
 	l := c.leader()
 	c.put(l, "a", "1")
 	c.differ()

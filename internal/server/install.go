@@ -28,7 +28,8 @@ import (
 //
 // Readers and watchers are not interrupted, because their views do not change. A watcher that is behind
 // continues in the new state's history, or is told that its revision has been compacted.
-func (s *Server) Install(snapshot *pb.Snapshot) error {
+func (a *Applier) Install(snapshot *pb.Snapshot) error {
+	s := a.s
 	s.counts.SnapshotApplying(true)
 	defer s.counts.SnapshotApplying(false)
 	start, at := s.cfg.Clock.Now(), snapshot.GetMetadata()
@@ -54,17 +55,18 @@ func (s *Server) Install(snapshot *pb.Snapshot) error {
 			have,
 		)
 	}
-	if err := s.switchState(r); err != nil {
+	if err := a.switchState(r); err != nil {
 		return err
 	}
 	s.log.Info("applySnapshot: opened snapshot backend", zap.String("directory", r.Incoming.Dir))
-	s.notifyInstalled(r)
+	a.notifyInstalled(r)
 	s.log.Info("applied snapshot", append(fields, zap.Duration("took", s.cfg.Clock.Now().Sub(start)))...)
 	return nil
 }
 
 // switchState writes the snapshot's checkpoint, replaces the in-memory stores and retires the old log.
-func (s *Server) switchState(r *catchup.Received) error {
+func (a *Applier) switchState(r *catchup.Received) error {
+	s := a.s
 	var old *revlog.Log
 	m, ck, before := s.cfg.Machine, r.Incoming.Checkpoint, s.cfg.Machine.Members.Version()
 	if err := s.Generation.Install(ck); err != nil {
@@ -92,7 +94,7 @@ func (s *Server) switchState(r *catchup.Received) error {
 			m.Leases.Replace(r.Leases)
 			s.Operations.RestoreTimes(ck.Sections)
 			s.HashCheck.RestoreDigests(ck.Sections, ck.Applied)
-			s.appliedTerm = ck.AppliedTerm
+			a.appliedTerm = ck.AppliedTerm
 			s.revlog.Store(r.Incoming.Log)
 			s.Space.Measure()
 			return nil
@@ -110,10 +112,11 @@ func (s *Server) switchState(r *catchup.Received) error {
 }
 
 // notifyInstalled tells peers, watchers and waiting reads about the new state.
-func (s *Server) notifyInstalled(r *catchup.Received) {
+func (a *Applier) notifyInstalled(r *catchup.Received) {
+	s := a.s
 	s.Space.Installed()
 	s.compactor.Restart()
-	s.showAlarms()
+	a.showAlarms()
 	s.Versions.Restored()
 	s.applied.Store(uint64(r.Index))
 	s.cfg.Hub.Publish(base.Batch{Revision: s.kv.Revision()})

@@ -17,6 +17,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/wire"
+	"keelson/internal/server/authsvc"
 	"keelson/internal/server/caller"
 	"keelson/internal/state/auth"
 	"keelson/internal/state/mvcc"
@@ -32,7 +33,9 @@ type lagging struct {
 	cutAt     int64 // the follower's revision when it was cut off
 }
 
-func forgetful(_ base.MemberID, cfg *Config) { cfg.CatchUpEntries, cfg.SnapshotCount = 2, 10 }
+func forgetful(_ base.MemberID, cfg *Config) {
+	cfg.Checkpointing.CatchUpEntries, cfg.Checkpointing.Entries = 2, 10
+}
 
 func newLagging(t *testing.T) *lagging {
 	c := newCluster(t, 3, func(id base.MemberID, cfg *Config) {
@@ -337,13 +340,10 @@ func TestInstallPermissionsFirst(t *testing.T) {
 	g.put("secret", 1)
 	g.forget()
 	visible := make(chan int64, 10)
-	must(
-		t,
-		g.behind.OnApply(
-			t.Context(),
-			func() { g.behind.Users.Metrics = authHook(func() { visible <- g.behind.revision() }) },
-		),
-	)
+	users := g.behind.usersConfig()
+	users.Metrics = authHook(func() { visible <- g.behind.revision() })
+	must(t, g.behind.OnApply(t.Context(), func() { g.behind.Users = authsvc.New(users) }))
+	<-visible // New reports the permissions that it starts with
 	g.cutOff(g.behind.id, false)
 	if rev := result(g.testCluster, "the permissions", visible); rev == g.l.revision() {
 		t.Errorf("revision %d was visible before the permissions were installed", rev)
@@ -404,11 +404,11 @@ func snapshotAt(index, term uint64) *raftpb.Snapshot {
 func TestInstallRejected(t *testing.T) {
 	f := newFixture(t, true, nil)
 	var err error
-	must(t, f.OnApply(t.Context(), func() { err = f.Install(snapshotAt(1000, 9)) }))
+	must(t, f.OnApply(t.Context(), func() { err = f.Applier.Install(snapshotAt(1000, 9)) }))
 	if err == nil || !strings.Contains(err.Error(), "never received") {
 		t.Fatalf("Install of an unknown snapshot: got error %v, want \"never received\"", err)
 	}
-	f.SnapshotIgnored(snapshotAt(1000, 9)) // no effect
+	f.Applier.SnapshotIgnored(snapshotAt(1000, 9)) // no effect
 	indexes, lerr := checkpoint.List(f.disk, "m/snap")
 	if lerr != nil || len(indexes) != 0 {
 		t.Fatalf("got checkpoints %v, %v; want none", indexes, lerr)

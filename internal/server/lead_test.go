@@ -355,7 +355,7 @@ func TestFirstOfTermOnce(t *testing.T) {
 	f := newFixture(t, true, nil)
 	f.grant(7, 100)
 	f.clock.Advance(20 * time.Second)
-	must(t, f.OnApply(t.Context(), func() { f.firstOfTerm(f.leader.Term()) }))
+	must(t, f.OnApply(t.Context(), func() { f.Applier.firstOfTerm(f.leader.Term()) }))
 	r, err := f.Leases.LeaseTimeToLive(t.Context(), &wire.LeaseTimeToLiveRequest{ID: 7})
 	if err != nil || r.TTL > 80 {
 		t.Fatalf("LeaseTimeToLive = %v, %v; want at most 80s, because the countdown must not restart", r, err)

@@ -41,7 +41,9 @@ func TestQuotaOfAnotherMember(t *testing.T) {
 // TestQuotaAmidCompaction checks that no alarm is raised during a compaction, because there may be space
 // afterwards.
 func TestQuotaAmidCompaction(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { c.QuotaBytes, c.CompactionBatch, c.CompactionPause = 20<<10, 1, time.Hour })
+	f := newFixture(t, true, func(c *Config) {
+		c.QuotaBytes, c.Compaction.Batch, c.Compaction.Pause = 20<<10, 1, time.Hour
+	})
 	put := func() error { return f.put(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 1000)}) }
 	for range 3 {
 		must(t, put())

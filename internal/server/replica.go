@@ -3,6 +3,7 @@ package server
 import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"keelson/internal/base"
 	"keelson/internal/base/wire"
 	"keelson/internal/consensus/replica"
 	"keelson/internal/state"
@@ -17,7 +18,7 @@ const (
 // Quick reports whether a batch consists of a few small entries of kinds that take microseconds to apply.
 // Range deletes are not quick, because they may take seconds. A transaction that contains a range delete may still
 // count as quick, which delays the next write once.
-func (s *Server) Quick(ents []*pb.Entry) bool {
+func (a *Applier) Quick(ents []*pb.Entry) bool {
 	if len(ents) > quickEntries {
 		return false
 	}
@@ -31,21 +32,37 @@ func (s *Server) Quick(ents []*pb.Entry) bool {
 	return bytes <= quickBytes
 }
 
-var _ replica.QuickMachine = (*Server)(nil)
+var _ replica.QuickMachine = (*Applier)(nil)
 
 // FreeSpace returns how many bytes the revision log can still take. See space.Manager.
-func (s *Server) FreeSpace() (bytes int64, plenty bool) { return s.Space.FreeSpace() }
+func (a *Applier) FreeSpace() (bytes int64, plenty bool) { return a.s.Space.FreeSpace() }
 
 // Weight estimates how many bytes an entry needs in the revision log.
-func (s *Server) Weight(data []byte) int64 { return s.Space.Weight(data) }
+func (a *Applier) Weight(data []byte) int64 { return a.s.Space.Weight(data) }
 
 // LogFull is called when entries are waiting because there is no space for the raft log.
-func (s *Server) LogFull() { s.checkpoints.MakeSpace() }
+func (a *Applier) LogFull() { a.s.checkpoints.MakeSpace() }
 
 // ConditionChanged is called with the raft lock held when the replica's condition has changed.
-func (s *Server) ConditionChanged() { s.Health.ConditionChanged() }
+func (a *Applier) ConditionChanged() { a.s.Health.ConditionChanged() }
 
 // Advanced is called on a raft tick if entries were applied since the previous tick.
-func (s *Server) Advanced() { s.checkpoints.Advanced() }
+func (a *Applier) Advanced() { a.s.checkpoints.Advanced() }
 
-var _ replica.SpaceReporter = (*Server)(nil)
+var _ replica.SpaceReporter = (*Applier)(nil)
+
+// ReadIndex is called by the replica with the response to a read-index request.
+func (a *Applier) ReadIndex(id uint64, index base.Index) { a.s.reads.Deliver(id, index) }
+
+// StateChanged follows elections. It is called with the raft lock held.
+func (a *Applier) StateChanged(st replica.State) {
+	s := a.s
+	s.Leases.StateChanged(st)
+	s.Queues.LeaderChanged(s.cfg.Clock.Now())
+	if s.leader.StateChanged(st) {
+		s.cfg.Metrics.LeaderChanged()
+	}
+}
+
+// Failed reports the storage error that stopped the replica.
+func (a *Applier) Failed(err error) { a.s.Failed(err) }

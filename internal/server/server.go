@@ -5,7 +5,6 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -18,7 +17,6 @@ import (
 	"keelson/internal/server/admission"
 	"keelson/internal/server/authsvc"
 	"keelson/internal/server/caller"
-	"keelson/internal/server/hashcheck"
 	"keelson/internal/state"
 	"keelson/internal/state/auth"
 	"keelson/internal/state/mvcc"
@@ -28,6 +26,8 @@ import (
 // Server serves the requests of one member.
 type Server struct {
 	Parts
+	// Applier is the Machine and the Snapshots of the member's replica.
+	Applier *Applier
 
 	// Set once.
 	cfg     Config
@@ -53,16 +53,10 @@ type Server struct {
 	retiredLog atomic.Pointer[revlog.Log] // the log that the last snapshot replaced; may be nil
 
 	// Owned by the goroutine that runs Apply: see "A write" in doc.go.
-	appliedTerm base.Term
-	responses   []pendingResponse  // for the batch being applied
-	encoded     []byte             // the batch's small responses
-	deferred    []deferredResponse // the batch's large responses, which are read later
-	flushers    flushers           // to flush after the batch
-	alarms      shownAlarms
-	digests     hashcheck.Digests
-	v2Warned    time.Time // when a skipped v2 write was last logged
-
-	tasks chan func() // for the apply goroutine, see OnApply
+	responses []pendingResponse  // for the batch being applied
+	encoded   []byte             // the batch's small responses
+	deferred  []deferredResponse // the batch's large responses, which are read later
+	flushers  flushers           // to flush after the batch
 
 	stopOnce sync.Once
 	failed   chan error    // buffered (1); receives the fatal error
@@ -75,11 +69,10 @@ func New(cfg Config) *Server {
 	s := &Server{
 		cold: coldReads{waiting: make(chan struct{}, diskWaits)},
 		cfg:  cfg, log: cfg.Logger, peers: cfg.Peers, counts: cfg.ClusterMetrics, kv: cfg.Machine.KV,
-		ids:           newIDs(cfg.MemberID, cfg.Start),
+		ids:           newIDs(cfg.MemberID, cfg.Clock.Now()),
 		life:          lifecycle.New(cfg.Clock),
 		responseBytes: newResponseBudget(cfg.ResponseBudget),
 		ready:         make(chan struct{}),
-		tasks:         make(chan func(), 16),
 		failed:        make(chan error, 1),
 	}
 	s.Queues = admission.New(cfg.Admission, cfg.Clock.Now())
@@ -99,14 +92,9 @@ func New(cfg Config) *Server {
 	}
 	s.revlog.Store(cfg.Log)
 	s.applied.Store(uint64(cfg.Applied))
-	s.showAlarms()
+	s.Applier = newApplier(s)
 	s.Generation = s.newGeneration()
-	s.Users = authsvc.New(authsvc.Config{
-		Store: cfg.Machine.Auth, Tokens: s.cfg.Tokens, Recovered: cfg.Logged, RecoveredTerm: cfg.LoggedTerm,
-		BcryptCost: cfg.BcryptCost, FairQueueing: cfg.Admission.Fair, OpenPeerURLs: cfg.OpenPeerURLs,
-		Callers: s.callers, Member: s, Header: s.pbHeader, Metrics: cfg.Metrics, Logger: s.log,
-	})
-	s.appliedTerm = cfg.AppliedTerm
+	s.Users = authsvc.New(s.usersConfig())
 	s.fault.report = s.Failed
 	return s
 }
@@ -180,6 +168,9 @@ func (f *fault) check(err error) error {
 	return errs.New(errs.DataLoss, "etcdserver: corrupt storage: "+err.Error())
 }
 
+// HasLeader reports whether a leader is known.
+func (s *Server) HasLeader() bool { return s.leader.Known() }
+
 // IsLearner reports whether this member is a learner.
 func (s *Server) IsLearner() bool {
 	m, ok := s.cfg.Machine.Members.Get(s.cfg.MemberID)
@@ -216,7 +207,7 @@ func (s *Server) revision() int64 {
 func (s *Server) OnApply(ctx context.Context, f func()) error {
 	done := make(chan struct{})
 	select {
-	case s.tasks <- func() { defer close(done); f() }:
+	case s.Applier.tasks <- func() { defer close(done); f() }:
 	case <-ctx.Done():
 		return lifecycle.ContextError(lifecycle.Cause(ctx))
 	case <-s.life.Done():
@@ -230,8 +221,3 @@ func (s *Server) OnApply(ctx context.Context, f func()) error {
 		return errs.ErrStopped
 	}
 }
-
-var (
-	_ replica.Machine   = (*Server)(nil)
-	_ replica.Snapshots = (*Server)(nil)
-)

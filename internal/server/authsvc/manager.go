@@ -18,21 +18,26 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// Config is the configuration of a Manager.
-type Config struct {
-	Store  *auth.Store
-	Tokens auth.Tokens
+// Options are the parts of a Config that come from the flags and from recovery.
+type Options struct {
 	// Recovered and RecoveredTerm identify the last entry that was in the log at startup. Replaying logins up to
 	// that entry creates no tokens, because those tokens ended with the previous process. An entry with a later
 	// term is new even at a lower index: it has replaced an uncommitted entry.
 	Recovered     base.Index
 	RecoveredTerm base.Term
 	BcryptCost    int
+	// OpenPeerURLs are this member's peer URLs on which any client can act as a member.
+	OpenPeerURLs []string
+}
+
+// Config is the configuration of a Manager.
+type Config struct {
+	Store  *auth.Store
+	Tokens auth.Tokens
+	Options
 	// FairQueueing makes clients take turns at hashing passwords. If it is false, they are served in arrival order.
 	FairQueueing bool
 	Callers      Callers
-	// OpenPeerURLs are this member's peer URLs on which any client can act as a member.
-	OpenPeerURLs []string
 	Member       Member
 	// Header returns the header of a response at a revision.
 	Header  func(revision int64) *pb.ResponseHeader
@@ -63,7 +68,7 @@ type Metrics interface {
 // Manager changes users and logs them in. AuthRequest and Authenticate may be called from
 // any goroutine; the other methods belong to the apply goroutine.
 type Manager struct {
-	Config
+	cfg     Config
 	hashing *hashQueue
 	enabled bool // whether authentication was enabled when its state was last logged
 }
@@ -71,7 +76,7 @@ type Manager struct {
 // New returns a Manager for the recovered auth store.
 func New(cfg Config) *Manager {
 	slots := max(1, runtime.GOMAXPROCS(0)/2) // the other CPUs are left to raft and to other requests
-	m := &Manager{Config: cfg, hashing: newHashQueue(slots, cfg.FairQueueing)}
+	m := &Manager{cfg: cfg, hashing: newHashQueue(slots, cfg.FairQueueing)}
 	m.report()
 	return m
 }
@@ -85,11 +90,11 @@ func (m *Manager) AuthRequest(
 	if err := m.hashPassword(ctx, r); err != nil {
 		return nil, nil, err
 	}
-	res, err := m.Member.Propose(ctx, kind, r)
+	res, err := m.cfg.Member.Propose(ctx, kind, r)
 	if err != nil {
 		return nil, nil, err
 	}
-	return m.Header(res.Revision), res.Auth, nil
+	return m.cfg.Header(res.Revision), res.Auth, nil
 }
 
 // hashPassword replaces the password in a request with its hash. A new user may have an empty password, or
@@ -116,12 +121,12 @@ func (m *Manager) hashPassword(ctx context.Context, r proto.Message) (err error)
 // its own, and a request from any other sender counts as a failed login.
 func (m *Manager) hash(ctx context.Context, name, password string) (hash string, err error) {
 	var sender string
-	who, unknown := m.Callers.Now(caller.FromContext(ctx))
+	who, unknown := m.cfg.Callers.Now(caller.FromContext(ctx))
 	if unknown == nil {
 		sender = who.Name()
 	}
 	ended := m.hashing.do(ctx, pathOf(ctx, sender, name), func() bool {
-		hash, err = auth.HashPassword(password, m.BcryptCost)
+		hash, err = auth.HashPassword(password, m.cfg.BcryptCost)
 		return sender != ""
 	})
 	return hash, cmp.Or(ended, err)
@@ -130,7 +135,7 @@ func (m *Manager) hash(ctx context.Context, name, password string) (hash string,
 // Authenticate checks a password and returns a new token. If users or roles change between the check and the login,
 // it checks the password again.
 func (m *Manager) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	if err := m.Member.Linearize(ctx); err != nil {
+	if err := m.cfg.Member.Linearize(ctx); err != nil {
 		return nil, err
 	}
 	for {
@@ -138,11 +143,11 @@ func (m *Manager) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (
 		if err != nil {
 			return nil, err
 		}
-		word, err := m.Tokens.Word()
+		word, err := m.cfg.Tokens.Word()
 		if err != nil {
 			return nil, err
 		}
-		res, err := m.Member.Propose(
+		res, err := m.cfg.Member.Propose(
 			ctx,
 			wire.KindAuthenticate,
 			&pb.InternalAuthenticateRequest{Name: r.Name, SimpleToken: word},
@@ -151,14 +156,14 @@ func (m *Manager) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (
 			return nil, err
 		}
 		if res.Auth.Login.Revision != v.Revision() {
-			m.Logger.Info("revision when password checked became stale; retrying")
+			m.cfg.Logger.Info("revision when password checked became stale; retrying")
 			continue
 		}
-		token, err := m.Tokens.Token(res.Auth.Login)
+		token, err := m.cfg.Tokens.Token(res.Auth.Login)
 		if err != nil {
 			return nil, err
 		}
-		return &pb.AuthenticateResponse{Header: m.Header(res.Revision), Token: token}, nil
+		return &pb.AuthenticateResponse{Header: m.cfg.Header(res.Revision), Token: token}, nil
 	}
 }
 
@@ -168,18 +173,18 @@ const loggedName = 256
 
 // checkPassword waits for the request's turn and checks its password. It returns the view that it used.
 func (m *Manager) checkPassword(ctx context.Context, r *pb.AuthenticateRequest) (v *auth.View, err error) {
-	if !m.Store.View().Enabled() {
+	if !m.cfg.Store.View().Enabled() {
 		return nil, errs.ErrAuthNotEnabled // there is nothing to hash, and so no reason to wait
 	}
 	ended := m.hashing.do(ctx, pathOf(ctx, "", r.Name), func() bool {
 		// The view is taken after the wait. Otherwise one change to users or roles would make every waiting
 		// login stale, and each would have to wait again.
-		v = m.Store.View()
+		v = m.cfg.Store.View()
 		err = v.CheckPassword(r.Name, r.Password)
 		return err == nil
 	})
 	if err != nil && !errors.Is(err, errs.ErrAuthNotEnabled) {
-		m.Logger.Warn(
+		m.cfg.Logger.Warn(
 			"invalid authentication was requested",
 			zap.String("user", r.Name[:min(len(r.Name), loggedName)]),
 			zap.Error(err),
@@ -192,37 +197,37 @@ func (m *Manager) checkPassword(ctx context.Context, r *pb.AuthenticateRequest) 
 func (m *Manager) Applied(index base.Index, term base.Term, r *state.AuthResult) {
 	switch {
 	case r.Login.User != "":
-		if index > m.Recovered || term > m.RecoveredTerm {
-			m.Tokens.Note(r.Login)
+		if index > m.cfg.Recovered || term > m.cfg.RecoveredTerm {
+			m.cfg.Tokens.Note(r.Login)
 		}
 	case r.Disabled:
-		m.Tokens.ForgetAll()
+		m.cfg.Tokens.ForgetAll()
 	case r.Outdated != "":
-		m.Tokens.Forget(r.Outdated)
+		m.cfg.Tokens.Forget(r.Outdated)
 	}
 	m.report()
 }
 
 // Installed invalidates all tokens after a snapshot has replaced the store, because passwords may have changed.
 func (m *Manager) Installed() {
-	m.Tokens.ForgetAll()
+	m.cfg.Tokens.ForgetAll()
 	m.report()
 }
 
 // report sets the metric. It logs when authentication was enabled or disabled.
 func (m *Manager) report() {
-	v := m.Store.View()
-	m.Metrics.AuthRevision(v.Revision())
+	v := m.cfg.Store.View()
+	m.cfg.Metrics.AuthRevision(v.Revision())
 	if m.enabled == v.Enabled() {
 		return
 	}
 	m.enabled = v.Enabled()
-	m.Logger.Info(map[bool]string{true: "enabled authentication", false: "disabled authentication"}[v.Enabled()])
-	if v.Enabled() && len(m.OpenPeerURLs) > 0 {
-		m.Logger.Warn(
+	m.cfg.Logger.Info(map[bool]string{true: "enabled authentication", false: "disabled authentication"}[v.Enabled()])
+	if v.Enabled() && len(m.cfg.OpenPeerURLs) > 0 {
+		m.cfg.Logger.Warn(
 			"authentication does not protect the peer port: whoever reaches it has full control; "+
 				"use TLS with --peer-client-cert-auth",
-			zap.Strings("listen-peer-urls", m.OpenPeerURLs),
+			zap.Strings("listen-peer-urls", m.cfg.OpenPeerURLs),
 		)
 	}
 }

@@ -50,7 +50,7 @@ func newManager(t *testing.T, f *fake) *Manager {
 		f.users = auth.NewStore()
 	}
 	return New(Config{
-		Store: f.users, Tokens: tokens, BcryptCost: 4, Member: f, Metrics: f, Logger: zap.NewNop(),
+		Store: f.users, Tokens: tokens, Options: Options{BcryptCost: 4}, Member: f, Metrics: f, Logger: zap.NewNop(),
 		FairQueueing: true, Callers: f, Header: func(int64) *pb.ResponseHeader { return nil },
 	})
 }
@@ -124,10 +124,10 @@ func TestStaleCheckIsRepeated(t *testing.T) {
 	must(t, err)
 	f := &fake{}
 	m := newManager(t, f)
-	m.Store = storeOf(t, old)
+	m.cfg.Store = storeOf(t, old)
 	f.apply = func(proto.Message) *state.AuthResult {
-		must(t, m.Store.ChangePassword(auth.Root, ""))
-		return &state.AuthResult{Login: auth.Login{User: auth.Root, Revision: m.Store.View().Revision()}}
+		must(t, m.cfg.Store.ChangePassword(auth.Root, ""))
+		return &state.AuthResult{Login: auth.Login{User: auth.Root, Revision: m.cfg.Store.View().Revision()}}
 	}
 	_, err = m.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: auth.Root, Password: "old"})
 	if !errors.Is(err, errs.ErrAuthFailed) {
@@ -154,18 +154,18 @@ func TestTokensEnd(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := newManager(t, &fake{})
-			m.Recovered, m.RecoveredTerm = 7, 2
+			m.cfg.Recovered, m.cfg.RecoveredTerm = 7, 2
 			m.Applied(6, 3, login("new"))
-			if _, ok := m.Tokens.Identify("new.0", 1); !ok {
+			if _, ok := m.cfg.Tokens.Identify("new.0", 1); !ok {
 				t.Error("a login that replaced an uncommitted entry gave no token")
 			}
 			m.Applied(7, 2, login("old"))
 			m.Applied(8, 2, login("ann"))
 			c.end(m)
-			if _, ok := m.Tokens.Identify("old.0", 1); ok {
+			if _, ok := m.cfg.Tokens.Identify("old.0", 1); ok {
 				t.Error("a login that the member had in its log at the start gave a token")
 			}
-			if _, ok := m.Tokens.Identify("ann.0", 1); ok != c.left {
+			if _, ok := m.cfg.Tokens.Identify("ann.0", 1); ok != c.left {
 				t.Errorf("token valid = %v, want %v", ok, c.left)
 			}
 		})
@@ -179,7 +179,7 @@ func TestFailedLoginLogsLittle(t *testing.T) {
 	must(t, err)
 	core, lines := observer.New(zap.WarnLevel)
 	m := newManager(t, &fake{})
-	m.Store, m.Logger = storeOf(t, hash), zap.New(core)
+	m.cfg.Store, m.cfg.Logger = storeOf(t, hash), zap.New(core)
 	if _, err := m.Authenticate(
 		t.Context(),
 		&pb.AuthenticateRequest{Name: strings.Repeat("x", 1<<20)},

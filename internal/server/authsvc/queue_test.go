@@ -236,7 +236,7 @@ func newBacklog(t *testing.T) *backlog {
 	}
 	b.Manager = newManager(t, f)
 	core, failures := observer.New(zap.WarnLevel)
-	b.Logger, b.failures = zap.New(core), failures
+	b.cfg.Logger, b.failures = zap.New(core), failures
 	b.hashing = newHashQueue(1, true)
 	b.busy = b.hashing.enter(pathOf(t.Context(), "", ""))
 	return b
@@ -279,7 +279,7 @@ func TestCorrectLoginsAllSucceed(t *testing.T) {
 		for i := range 100 {
 			logins = append(logins, b.login(dial(t.Context(), i%3), "r"))
 		}
-		must(t, b.Store.AddUser("ann", "", nil))
+		must(t, b.cfg.Store.AddUser("ann", "", nil))
 		b.drain()
 		for _, done := range logins {
 			must(t, <-done)
@@ -368,7 +368,7 @@ func TestUserPassesStrangers(t *testing.T) {
 func TestLoginWithoutAuthDoesNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBacklog(t)
-		b.Store = auth.NewStore()
+		b.cfg.Store = auth.NewStore()
 		if err := <-b.login(t.Context(), "r"); !errors.Is(err, errs.ErrAuthNotEnabled) {
 			t.Errorf("login with authentication disabled: got error %v, want %v", err, errs.ErrAuthNotEnabled)
 		}

@@ -46,7 +46,7 @@ func (m *Manager) capture() capture {
 	pos := kv.Capture()
 	c := capture{log: m.cfg.Member.Log(), conf: m.cfg.Machine.Members.ConfState(), bytes: m.since.bytes}
 	c.manifest = c.log.Capture()
-	if c.ck, c.err = m.cfg.Member.Describe(pos, c.conf); c.err != nil {
+	if c.ck, c.err = m.cfg.Describe(pos, c.conf); c.err != nil {
 		return c
 	}
 	c.ck.Log = c.manifest.AppendTo(nil)

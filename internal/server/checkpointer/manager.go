@@ -28,22 +28,8 @@ const Keep = 2
 // retryPause is how long to wait, while the disk stays full, before retrying a checkpoint that released nothing.
 const retryPause = 5 * time.Second
 
-// Config is the configuration of a Manager.
-type Config struct {
-	Member    Member
-	Machine   *state.Machine
-	Replica   Replica
-	WAL       *wal.WAL
-	Space     Space
-	Compactor Compactor
-	// HoldsLog reports whether the raft log below the given index must be kept for members that are catching up.
-	HoldsLog func(below base.Index) bool
-
-	FS   vfs.FS
-	Keys *encryption.Keys // for the files in Dir
-	Dir  string
-	Kept []Kept // checkpoints on disk, oldest first; all refer to the revision log in use
-
+// Policy says when checkpoints and index files are written, and how much raft log is kept.
+type Policy struct {
 	// A checkpoint is due once the number of applied entries reaches the Entries field, as in etcd, or their total
 	// size reaches the Bytes field, which bounds the restart time.
 	Entries uint64
@@ -54,6 +40,28 @@ type Config struct {
 	// bytes of raft log make the next index file due.
 	IndexRecords int64
 	IndexBytes   int64
+}
+
+// Config is the configuration of a Manager.
+type Config struct {
+	Member    Member
+	Machine   *state.Machine
+	Replica   Replica
+	WAL       *wal.WAL
+	Space     Space
+	Compactor Compactor
+	// Describe returns a checkpoint of the applied state, with its Log field unset. It is called on the apply
+	// goroutine.
+	Describe func(pos mvcc.Position, conf *pb.ConfState) (checkpoint.Checkpoint, error)
+	// HoldsLog reports whether the raft log below the given index must be kept for members that are catching up.
+	HoldsLog func(below base.Index) bool
+
+	FS   vfs.FS
+	Keys *encryption.Keys // for the files in Dir
+	Dir  string
+	Kept []Kept // checkpoints on disk, oldest first; all refer to the revision log in use
+
+	Policy
 
 	Clock   clock.Clock
 	Life    *lifecycle.Group
@@ -67,9 +75,6 @@ type Member interface {
 	Applied() base.Index
 	// OnApply runs f on the apply goroutine, between batches, and returns when it has run.
 	OnApply(ctx context.Context, f func()) error
-	// Describe returns a checkpoint of the applied state, with its Log field unset. It is called on the apply
-	// goroutine.
-	Describe(pos mvcc.Position, conf *pb.ConfState) (checkpoint.Checkpoint, error)
 	// Log returns the revision log in use.
 	Log() *revlog.Log
 	// Failed reports broken storage, which stops the member.

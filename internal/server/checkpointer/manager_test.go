@@ -60,7 +60,7 @@ func newFixture(t *testing.T) *fixture {
 	life := lifecycle.New(clk)
 	t.Cleanup(life.Stop)
 	f.Manager = New(Config{
-		Member:    f,
+		Member: f, Describe: f.Describe,
 		Replica:   f,
 		Space:     f,
 		Compactor: f,
@@ -75,8 +75,7 @@ func newFixture(t *testing.T) *fixture {
 			Auth:    auth.NewStore(),
 		},
 		HoldsLog: func(base.Index) bool { return f.held },
-		Entries:  1000,
-		Bytes:    1 << 30,
+		Policy:   Policy{Entries: 1000, Bytes: 1 << 30},
 		Clock:    clk,
 		Life:     life,
 		Logger:   zap.NewNop(),

@@ -40,7 +40,7 @@ func TestDue(t *testing.T) {
 		bytes   int // size of each entry
 		want    bool
 	}{{2, 49, false}, {3, 0, true}, {1, 100, true}} {
-		m := &Manager{cfg: Config{Entries: 3, Bytes: 100}, requests: make(chan struct{}, 1)}
+		m := &Manager{cfg: Config{Policy: Policy{Entries: 3, Bytes: 100}}, requests: make(chan struct{}, 1)}
 		for range c.entries {
 			m.Applied(&pb.Entry{Data: make([]byte, c.bytes)})
 		}

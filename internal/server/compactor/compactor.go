@@ -12,19 +12,24 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// Defaults of Config.Batch and Config.Pause.
+// Defaults of Pace.Batch and Pace.Pause.
 const (
 	defaultSlice = 100 // records
 	defaultPause = time.Millisecond
 )
 
-// Config is the configuration of a Compactor.
-type Config struct {
-	KV *mvcc.Store
+// Pace says how fast a compaction runs.
+type Pace struct {
 	// Batch is how many records a compaction visits between pauses, and Pause is the length of each pause. The
 	// compaction may use smaller steps at the same rate. Zero selects the default.
 	Batch int
 	Pause time.Duration
+}
+
+// Config is the configuration of a Compactor.
+type Config struct {
+	KV *mvcc.Store
+	Pace
 
 	Clock   clock.Clock
 	Life    *lifecycle.Group

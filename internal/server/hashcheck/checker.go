@@ -26,16 +26,21 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// Config is the configuration of a Checker.
-type Config struct {
-	ID        base.MemberID
-	ClusterID base.ClusterID
+// Intervals says how often the members compare their data.
+type Intervals struct {
 	// Interval is how often Run calls Compare, and CompactionInterval is how often RunCompactions calls
 	// CompareCompactions. If an interval is 0, its method returns immediately.
 	Interval           time.Duration
 	CompactionInterval time.Duration
 	DigestInterval     time.Duration // how often RunDigests calls CompareDigests; 0 means never
-	RequestTimeout     time.Duration // for each request to another member
+}
+
+// Config is the configuration of a Checker.
+type Config struct {
+	ID        base.MemberID
+	ClusterID base.ClusterID
+	Intervals
+	RequestTimeout time.Duration // for each request to another member
 
 	KV      *mvcc.Store
 	Members *membership.Store

@@ -52,7 +52,7 @@ type snapshot struct {
 
 // capture returns the current state. The caller releases its view.
 func (m *Manager) capture(ctx context.Context) (*snapshot, error) {
-	ck, v, err := m.cfg.Member.Capture(ctx)
+	ck, v, err := m.cfg.Capture(ctx)
 	if err != nil {
 		return nil, err
 	}

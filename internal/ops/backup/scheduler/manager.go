@@ -57,6 +57,8 @@ type Config struct {
 	Withdrawn func() bool
 	// CheckRoot returns an error unless authentication is disabled or the caller has the root role.
 	CheckRoot func(context.Context) error
+	// Capture returns the state as of the last applied entry. The caller releases the view.
+	Capture func(context.Context) (checkpoint.Checkpoint, *mvcc.View, error)
 	// WriteDB writes a captured state as an etcd database file.
 	WriteDB func(context.Context, io.Writer, *transfer.State) error
 
@@ -79,8 +81,6 @@ type Member interface {
 	HasFailed() bool
 	// Linearize waits until everything that is committed now is applied here.
 	Linearize(ctx context.Context) error
-	// Capture returns the state as of the last applied entry. The caller releases the view.
-	Capture(ctx context.Context) (checkpoint.Checkpoint, *mvcc.View, error)
 }
 
 // Generation knows the generation of the cluster and starts a new one, as generation.Manager does.
