@@ -64,6 +64,11 @@ type Account interface{ Close() }
 
 type accountKey struct{}
 
+// WithAccount returns a context for which AccountOf returns a. It is for calls that do not come from this package.
+func WithAccount(ctx context.Context, a Account) context.Context {
+	return context.WithValue(ctx, accountKey{}, a)
+}
+
 // AccountOf returns the connection's account, given the context of a registered method, or nil if it has none.
 func AccountOf(ctx context.Context) Account {
 	a, _ := ctx.Value(accountKey{}).(Account)

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"errors"
+	"net"
 	"strconv"
 	"sync"
 	"time"
@@ -69,8 +70,9 @@ type hotMethod struct {
 func handle[R any, P interface {
 	*R
 	wireRequest
-}](h *hotMethods, t *grpcserver.Server, service, name string, serve func(*call, *scratch),
+}](l *Local, t *grpcserver.Server, service, name string, serve func(*call, *scratch),
 	blocking func(context.Context, P) (*wire.Frame, caller.RangeSource, error)) {
+	h := l.hot
 	m := &hotMethod{
 		name:     "/" + service + "/" + name,
 		kind:     kindOf(name),
@@ -88,7 +90,8 @@ func handle[R any, P interface {
 		}
 		return blocking(ctx, r)
 	}
-	t.HandleUnary(m.name, func(c *grpcserver.Call) { h.run(c, m) })
+	l.hotMethods[m.name] = m
+	t.HandleUnary(m.name, func(c *grpcserver.Call) { h.run(h.callOf(c, m)) })
 }
 
 // scratch is the memory that a handler reuses: requests, which alias the message, and a buffer for
@@ -137,10 +140,24 @@ func (l *replyBatch) Flush() {
 	l.mu.Unlock()
 }
 
+// exchange carries the request of a hot call and its response. It is a *grpcserver.Call or a *localCall.
+type exchange interface {
+	caller.Client
+	Context() context.Context
+	Message() []byte
+	Account() grpcserver.Account
+	RemoteAddr() net.Addr
+	SetTrailer(metadata.MD)
+	Go(func(context.Context))
+	Reply(msg []byte)
+	Fail(err error)
+}
+
 // call is a unary call. For an asynchronous call it also serves as the Completion. It is attached to a
 // grpcserver.Call and reused with that Call.
 type call struct {
-	*grpcserver.Call
+	exchange
+	remote  *grpcserver.Call // the exchange, or nil for a local call
 	hot     *hotMethods
 	abandon func(cause error) // calls Abandon for the asynchronous request; allocated once
 	method  *hotMethod
@@ -162,15 +179,15 @@ func (h *hotMethods) callOf(c *grpcserver.Call, m *hotMethod) *call {
 		x.abandon = func(cause error) { h.async.Abandon(x.id, cause) }
 		c.Attach(x)
 	}
-	*x = call{Call: c, hot: h, abandon: x.abandon, method: m, kind: m.kind}
+	*x = call{exchange: c, remote: c, hot: h, abandon: x.abandon, method: m, kind: m.kind}
 	return x
 }
 
 // run serves a call.
-func (h *hotMethods) run(c *grpcserver.Call, m *hotMethod) {
-	h.gate.observer.BytesReceived(len(c.Message()))
-	x := h.callOf(c, m)
-	x.trace = h.gate.trace(c.Context, m.name)
+func (h *hotMethods) run(x *call) {
+	m := x.method
+	h.gate.observer.BytesReceived(len(x.Message()))
+	x.trace = h.gate.trace(x.Context, m.name)
 	s := h.scratch.Get().(*scratch)
 	m.serve(x, s)
 	if cap(s.out) > keepScratchBytes {
@@ -190,7 +207,7 @@ func (x *call) admit(r wireRequest) bool {
 	}
 	x.trace.Request(r)
 	x.arrived = x.hot.slow.Clock.Now()
-	if _, err := x.hot.gate.admit(x.Call, Unary, x.hot.gate.learnerServes(r)); err != nil {
+	if _, err := x.hot.gate.admit(x.exchange, Unary, x.hot.gate.learnerServes(r)); err != nil {
 		x.log(func(req any) callStats { return measure(req, nil) })
 		err = toStatus(err).Err()
 		x.trace.End(err)
@@ -212,7 +229,9 @@ func (x *call) accepted(id uint64, err error) {
 	switch {
 	case err == nil:
 		x.id = id
-		x.OnAbandon(x.abandon)
+		if x.remote != nil {
+			x.remote.OnAbandon(x.abandon)
+		}
 	case errors.Is(err, auth.ErrAhead):
 		x.block()
 	default:
@@ -270,22 +289,24 @@ func (x *call) respond(l *replyBatch, msg []byte, large *wire.Frame, err error) 
 		err = st.Err()
 		o.Handled(st.Code(), x.started)
 		x.trace.End(err)
-		if l == nil {
+		if l == nil || x.remote == nil {
 			x.Fail(err)
 		} else {
-			l.fail(x.Call, err)
+			l.fail(x.remote, err)
 		}
 		return
 	}
 	x.trace.Response(msg)
 	x.sent(len(msg))
 	switch {
-	case l != nil:
-		l.reply(x.Call, msg, large)
+	case x.remote == nil && large != nil:
+		x.exchange.(*localCall).end(caller.Response{Frame: large}, nil)
+	case x.remote != nil && l != nil:
+		l.reply(x.remote, msg, large)
 	case large == nil:
 		x.Reply(msg)
 	default:
-		x.ReplyBuffer(large.Buffer())
+		x.remote.ReplyBuffer(large.Buffer())
 	}
 }
 
@@ -300,8 +321,8 @@ func (x *call) sent(bytes int) {
 // RespondFrom implements caller.Completion. The call's logged duration ends when sending of the response begins.
 func (x *call) RespondFrom(src caller.RangeSource) {
 	size, count := src.Size(), src.Count()
-	if from := x.RemoteAddr(); from != nil && from.Network() == caller.PipeNetwork {
-		x.SetHeader(metadata.Pairs(caller.SizeHeader, strconv.Itoa(size)))
+	if from := x.RemoteAddr(); x.remote != nil && from != nil && from.Network() == caller.PipeNetwork {
+		x.remote.SetHeader(metadata.Pairs(caller.SizeHeader, strconv.Itoa(size)))
 	}
 	after := *x // x is reused once the response is sent, so keep a copy of this call's fields
 	measured := func(req any) callStats {
@@ -310,12 +331,18 @@ func (x *call) RespondFrom(src caller.RangeSource) {
 		return st
 	}
 	var took time.Duration
-	err := x.ReplyFrom(size, src, func() {
+	onStart := func() {
 		took = x.log(measured)
 		x.count(nil, size, count, took)
 		x.sent(size)
-	})
-	if err != nil {
+	}
+	if x.remote == nil {
+		onStart()
+		x.keepSlow(measured, took, 0)
+		x.exchange.(*localCall).end(caller.Response{Source: src}, nil)
+		return
+	}
+	if err := x.remote.ReplyFrom(size, src, onStart); err != nil {
 		x.reject(err)
 		return
 	}

@@ -71,8 +71,8 @@ func (s *kvService) put(x *call, m *scratch) {
 	if !x.admit(r) {
 		return
 	}
-	if r.IgnoreValue {
-		x.Charge(s.async.PutReads(r))
+	if r.IgnoreValue && x.remote != nil {
+		x.remote.Charge(s.async.PutReads(r))
 	}
 	if !s.quota.HasSpace(state.PutCost(r)) { // raising the alarm may block, so use the blocking path
 		x.block()
@@ -122,8 +122,8 @@ func (s *kvService) txn(x *call, m *scratch) {
 	if !x.admit(r) {
 		return
 	}
-	if n := s.async.TxnReads(r); n > 0 {
-		x.Charge(n)
+	if n := s.async.TxnReads(r); n > 0 && x.remote != nil {
+		x.remote.Charge(n)
 	}
 	if cost := state.TxnCost(r); cost > 0 && !s.quota.HasSpace(cost) {
 		x.block()

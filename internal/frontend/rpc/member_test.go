@@ -431,6 +431,7 @@ type running struct {
 	counters *counters
 	health   *health.Server
 	conn     *grpc.ClientConn
+	local    *Local
 	dial     func(context.Context, string) (net.Conn, error)
 }
 
@@ -473,7 +474,7 @@ func serve(t *testing.T, m *fakeMember) *running {
 		MaxRecvBytes: MaxMessageBytes(maxRequestBytes),
 		Codec:        NewCodec(r.counters),
 	})
-	Register(srv, m.deps(r.counters), r.health)
+	r.local = Register(srv, m.deps(r.counters), r.health)
 	listener := bufconn.Listen(1 << 20)
 	served := make(chan struct{})
 	go func() {

@@ -23,8 +23,8 @@ const maxHealthRequestBytes = 1 << 10
 func MaxMessageBytes(maxRequestBytes int) int { return maxRequestBytes + recvOverheadBytes }
 
 // Register adds all services to the server t, whose codec must be a Codec. The health server hs reports whether
-// the member is serving. The owner of hs keeps it up to date.
-func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
+// the member is serving. The owner of hs keeps it up to date. The result calls the same services in process.
+func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 	g := &gate{
 		info:       d.Info,
 		health:     d.Health,
@@ -35,27 +35,28 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
 	}
 	g.guard = d.Guard
 	hot := newHotMethods(g, d)
+	local := newLocal(hot)
 	lists := newLists()
 	t.OnBatchEnd(d.Async.Submit)
 
 	kv := &kvService{kv: d.KV, async: d.Async, quota: d.Quota, maxTxnOps: d.MaxTxnOps}
-	handle(hot, t, "etcdserverpb.KV", "Range", kv.rangeKeys, kv.rangeBlocking)
-	handle(hot, t, "etcdserverpb.KV", "Put", kv.put, kv.putBlocking)
-	handle(hot, t, "etcdserverpb.KV", "DeleteRange", kv.deleteRange, kv.deleteBlocking)
-	handle(hot, t, "etcdserverpb.KV", "Txn", kv.txn, kv.txnBlocking)
+	handle(local, t, "etcdserverpb.KV", "Range", kv.rangeKeys, kv.rangeBlocking)
+	handle(local, t, "etcdserverpb.KV", "Put", kv.put, kv.putBlocking)
+	handle(local, t, "etcdserverpb.KV", "DeleteRange", kv.deleteRange, kv.deleteBlocking)
+	handle(local, t, "etcdserverpb.KV", "Txn", kv.txn, kv.txnBlocking)
 	s := newService(g, hot.slow, "etcdserverpb.KV")
 	serverStream(s, "RangeStream", false, kv.rangeStream)
 	unary(s, "Compact", d.KV.Compact)
-	t.RegisterService(&s.desc, nil)
+	local.register(t, s)
 
 	leases := &leaseService{lease: d.Lease, async: d.Async, quota: d.Quota, lists: lists}
-	handle(hot, t, "etcdserverpb.Lease", "LeaseGrant", leases.grant, leases.grantBlocking)
-	handle(hot, t, "etcdserverpb.Lease", "LeaseRevoke", leases.revoke, leases.revokeBlocking)
+	handle(local, t, "etcdserverpb.Lease", "LeaseGrant", leases.grant, leases.grantBlocking)
+	handle(local, t, "etcdserverpb.Lease", "LeaseRevoke", leases.revoke, leases.revokeBlocking)
 	t.HandleStream("/etcdserverpb.Lease/LeaseKeepAlive", newKeepAlives(g, d.Lease).open)
 	s = newService(g, hot.slow, "etcdserverpb.Lease")
 	unary(s, "LeaseTimeToLive", leases.timeToLive)
 	unary(s, "LeaseLeases", listing(lists, leases.list))
-	t.RegisterService(&s.desc, nil)
+	local.register(t, s)
 
 	t.HandleStream("/etcdserverpb.Watch/Watch", newWatchService(g, d.Watch).open)
 
@@ -65,7 +66,7 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
 	unary(s, "MemberUpdate", d.Cluster.MemberUpdate)
 	unary(s, "MemberList", d.Cluster.MemberList)
 	unary(s, "MemberPromote", d.Cluster.MemberPromote)
-	t.RegisterService(&s.desc, nil)
+	local.register(t, s)
 
 	maintenance := &maintenanceService{d.Maintenance, d.Health}
 	s = newService(g, hot.slow, "etcdserverpb.Maintenance")
@@ -77,7 +78,7 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
 	serverStream(s, "Snapshot", true, maintenance.snapshot)
 	unary(s, "MoveLeader", d.Maintenance.MoveLeader)
 	unary(s, "Downgrade", d.Versions.Downgrade)
-	t.RegisterService(&s.desc, nil)
+	local.register(t, s)
 
 	s = newService(g, hot.slow, "keelson.v1.Operations")
 	guardedUnary(s, "EncryptionStatus", d.Operations.EncryptionStatus)
@@ -97,17 +98,17 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
 	guardedUnary(s, "Usage", d.Operations.Usage)
 	guardedUnary(s, "Top", d.Operations.Top)
 	guardedUnary(s, "Slow", d.Operations.Slow)
-	t.RegisterService(&s.desc, nil)
+	local.register(t, s)
 
 	s = newService(g, hot.slow, "etcdserverpb.Auth")
 	registerAuth(s, d.Auth, lists)
-	t.RegisterService(&s.desc, nil)
+	local.register(t, s)
 
 	recipes := &recipe{kv: kv, lease: leases, watch: d.Watch, info: d.Info, lists: lists}
 	s = newService(g, hot.slow, "v3lockpb.Lock")
 	unary(s, "Lock", recipes.lock)
 	unary(s, "Unlock", recipes.unlock)
-	t.RegisterService(&s.desc, nil)
+	local.register(t, s)
 
 	s = newService(g, hot.slow, "v3electionpb.Election")
 	unary(s, "Campaign", recipes.campaign)
@@ -115,7 +116,7 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
 	unary(s, "Leader", listing(lists, recipes.leader))
 	serverStream(s, "Observe", false, recipes.observe)
 	unary(s, "Resign", recipes.resign)
-	t.RegisterService(&s.desc, nil)
+	local.register(t, s)
 
 	s = newService(g, hot.slow, "grpc.health.v1.Health")
 	unary(s, "Check", hs.Check)
@@ -129,5 +130,6 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
 			&grpc.GenericServerStream[healthpb.HealthCheckRequest, healthpb.HealthCheckResponse]{ServerStream: ss},
 		)
 	})
-	t.RegisterService(&s.desc, nil)
+	local.register(t, s)
+	return local
 }
