@@ -1,6 +1,7 @@
 package embed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -13,6 +14,7 @@ import (
 
 	"keelson/internal/app"
 	"keelson/internal/base/clock"
+	"keelson/internal/base/memlimit"
 	"keelson/internal/base/vfs"
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/storage/encryption/keyring"
@@ -68,6 +70,8 @@ func StartEtcd(in *Config) (*Etcd, error) {
 		Clock:      clock.Real{},
 		Environ:    os.Environ(),
 		RunProgram: keyring.RunProgram,
+		// The garbage collector belongs to the host program, so the limit only sizes the member's buffers.
+		LimitMemory: func(limit int64) int64 { return cmp.Or(limit, memlimit.Default(os.ReadFile)) },
 	}
 	if e.cfg.InMemory {
 		sys.FS = memfs.NewMem()

@@ -18,6 +18,7 @@ import (
 	"keelson/internal/app"
 	"keelson/internal/base/clock"
 	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/memlimit"
 	"keelson/internal/base/vfs"
 	"keelson/internal/config"
 	"keelson/internal/frontend/proxy"
@@ -27,27 +28,7 @@ import (
 // gitSHA is set by the linker: -ldflags "-X main.gitSHA=...".
 var gitSHA string
 
-// gcPercent is how much the heap may grow, in percent, before a garbage collection. Most of the heap is
-// the key index, which has few pointers, so collections are cheap. Go's default of 100 would double the
-// memory use for little benefit.
-const gcPercent = 50
-
-// ballastBytes is the size of an allocation that is never touched and therefore uses no physical memory. It
-// lets the heap grow by an extra 16 MiB between collections. Without it, a small heap would be collected
-// dozens of times a second.
-const ballastBytes = 32 << 20
-
 func main() {
-	if os.Getenv("GOMEMLIMIT") == "" {
-		app.LimitHeap(os.ReadFile)
-	}
-	var ballast []byte
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(gcPercent)
-		if debug.SetMemoryLimit(-1) >= 32*ballastBytes { // the ballast counts toward the memory limit
-			ballast = make([]byte, ballastBytes)
-		}
-	}
 	// If nobody reads stdout or stderr any more, writes should fail rather than kill the member.
 	signal.Ignore(syscall.SIGPIPE)
 	var children sync.Mutex
@@ -68,11 +49,11 @@ func main() {
 		Clock:    clock.Real{},
 		Proxy:    runProxy,
 
+		LimitMemory:  memlimit.Apply,
 		RunProgram:   programs(&children),
 		OnContention: onContention(),
 		HoldSignals:  lifecycle.HoldSignals,
 	}, app.Start)
-	runtime.KeepAlive(ballast)
 	if exit.Signal != 0 {
 		raise(exit.Signal)
 	}
@@ -110,6 +91,7 @@ func addProcessors(on bool) {
 
 // runProxy runs `etcd gateway` and `etcd grpc-proxy`. It installs no signal handlers.
 func runProxy(ctx context.Context) int {
+	memlimit.Apply(0)
 	return proxy.Main(ctx, proxy.System{
 		Args: os.Args, Stdout: os.Stdout, Stderr: os.Stderr, Notify: notify, FS: vfs.OS{}, Clock: clock.Real{},
 		Hostname: os.Hostname, LookupHost: net.DefaultResolver.LookupHost, LookupSRV: net.DefaultResolver.LookupSRV,

@@ -2,12 +2,7 @@ package app
 
 import (
 	"context"
-	"math"
-	"path"
-	"runtime/debug"
 	"runtime/metrics"
-	"strconv"
-	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -27,8 +22,8 @@ const (
 // it returns.
 func (m *Member) runAdmission(ctx context.Context) {
 	m.out.Metrics.Register(admissionCollector(m.Server.Queues))
-	if m.out.MemoryLimit > 0 {
-		m.eachSecond(ctx, func() { m.Server.Queues.SetMemory(float64(m.out.LiveHeap()) / float64(m.out.MemoryLimit)) })
+	if m.cfg.MemoryLimit > 0 {
+		m.eachSecond(ctx, func() { m.Server.Queues.SetMemory(float64(m.out.LiveHeap()) / float64(m.cfg.MemoryLimit)) })
 	}
 	if m.cfg.Admission.LimitsFile == "" {
 		return
@@ -49,17 +44,17 @@ func (m *Member) responseBudget() int64 {
 	if !m.cfg.Admission.Fair {
 		return server.DefaultResponseBudget
 	}
-	return min(m.out.MemoryLimit/4, server.DefaultResponseBudget)
+	return min(m.cfg.MemoryLimit/4, server.DefaultResponseBudget)
 }
 
 // pendingBytes returns the value for replica.Config.MaxPendingBytes. Every connection may have one large write in
 // flight regardless of other connections, so the limit has to allow for hundreds of such writes if memory permits.
 func (m *Member) pendingBytes() int {
 	const minBytes, maxBytes = 128 << 20, 1 << 30
-	if m.out.MemoryLimit == 0 {
+	if m.cfg.MemoryLimit == 0 {
 		return maxBytes
 	}
-	return int(min(max(m.out.MemoryLimit/4, minBytes), maxBytes))
+	return int(min(max(m.cfg.MemoryLimit/4, minBytes), maxBytes))
 }
 
 func (m *Member) eachSecond(ctx context.Context, f func()) {
@@ -103,43 +98,6 @@ func (m *Member) readLimits(before string) (seen string) {
 	}
 	m.Server.Queues.SetRules(rules, err)
 	return seen
-}
-
-// memoryLimit returns the lowest of GOMEMLIMIT and the limits of the process's cgroup and its
-// parents, in bytes. It returns 0 if there is no limit.
-func memoryLimit(readFile func(string) ([]byte, error)) int64 {
-	if readFile == nil { // embedded in another program, whose heap size says nothing about the member
-		return 0
-	}
-	const root = "/sys/fs/cgroup"
-	files := []string{root + "/memory.max", root + "/memory/memory.limit_in_bytes"} // v2 and v1, in a container
-	groups, _ := readFile("/proc/self/cgroup")                                      // only Linux has it
-	for line := range strings.Lines(string(groups)) {
-		if dir, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
-			for ; len(dir) > 1; dir = path.Dir(dir) {
-				files = append(files, path.Join(root, dir, "memory.max"))
-			}
-		}
-	}
-	limit := debug.SetMemoryLimit(-1)
-	for _, name := range files {
-		text, _ := readFile(name)
-		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil {
-			limit = min(limit, n)
-		}
-	}
-	if limit > math.MaxInt64/2 { // Go and cgroup v1 use a huge value to mean "no limit"
-		return 0
-	}
-	return limit
-}
-
-// LimitHeap makes the garbage collector keep the process below nine tenths of the memory limit of its
-// cgroup, if there is one. Otherwise the kernel could kill a member whose heap is one third garbage.
-func LimitHeap(readFile func(string) ([]byte, error)) {
-	if limit := memoryLimit(readFile); limit > 0 {
-		debug.SetMemoryLimit(limit / 10 * 9)
-	}
 }
 
 // liveHeap returns the bytes that the last garbage collection found in use.

@@ -3,13 +3,10 @@ package app
 import (
 	"context"
 	"errors"
-	"math"
 	"math/rand/v2"
 	"net"
-	"runtime/debug"
 	"strings"
 	"testing"
-	"testing/fstest"
 	"testing/synctest"
 	"time"
 
@@ -129,50 +126,21 @@ func TestLimitsFile(t *testing.T) {
 	tryPut("/jobs/b", "")
 }
 
-func TestMemoryLimit(t *testing.T) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(math.MaxInt64))
-	file := func(text string) *fstest.MapFile { return &fstest.MapFile{Data: []byte(text + "\n")} }
-	for want, files := range map[int64]fstest.MapFS{
-		0:   {"sys/fs/cgroup/memory/memory.limit_in_bytes": file("9223372036854771712")},
-		100: {"sys/fs/cgroup/memory.max": file("100"), "proc/self/cgroup": file("0::/")},
-		200: {
-			"sys/fs/cgroup/a/memory.max":   file("200"),
-			"sys/fs/cgroup/a/b/memory.max": file("max"),
-			"proc/self/cgroup":             file("0::/a/b"),
-		},
-	} {
-		if got := memoryLimit(func(name string) ([]byte, error) { return files.ReadFile(name[1:]) }); got != want {
-			t.Errorf("memoryLimit() = %d, want %d", got, want)
-		}
-	}
-}
-
-func TestLimitHeap(t *testing.T) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(math.MaxInt64))
-	for limit, want := range map[string]int64{"max": math.MaxInt64, "100000000000": 90e9} {
-		LimitHeap(func(string) ([]byte, error) { return []byte(limit), nil })
-		if got := debug.SetMemoryLimit(math.MaxInt64); got != want {
-			t.Errorf("memory.max %s: %d, want %d", limit, got, want)
-		}
-	}
-}
-
 // TestAdmissionIsReported checks that memory usage reaches the queues, and that a rejection is counted and logged.
 func TestAdmissionIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, registry := config.Default(), prometheus.NewRegistry()
-		cfg.DataDir = dataDir
+		cfg.DataDir, cfg.MemoryLimit = dataDir, 64<<20
 		core, logs := observer.New(zap.WarnLevel)
 		m, err := StartMember(t.Context(), &cfg, Outside{
-			FS:          memfs.NewMem(),
-			Clock:       clock.Real{},
-			Logger:      zap.New(core),
-			Metrics:     observability.NewMetrics(registry, observability.MetricsOptions{}),
-			Rand:        rand.New(rand.NewPCG(1, 2)),
-			LockDB:      noEtcd,
-			Getenv:      keyIn,
-			MemoryLimit: 64 << 20,
-			LiveHeap:    func() uint64 { return 48 << 20 },
+			FS:       memfs.NewMem(),
+			Clock:    clock.Real{},
+			Logger:   zap.New(core),
+			Metrics:  observability.NewMetrics(registry, observability.MetricsOptions{}),
+			Rand:     rand.New(rand.NewPCG(1, 2)),
+			LockDB:   noEtcd,
+			Getenv:   keyIn,
+			LiveHeap: func() uint64 { return 48 << 20 },
 		})
 		must(t, err)
 		defer stopMember(t, m)

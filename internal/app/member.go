@@ -81,9 +81,8 @@ type Outside struct {
 	// sources.
 	Getenv     func(name string) string
 	RunProgram keyring.RunFunc
-	// MemoryLimit is the process's memory limit in bytes, or 0 for none. If it is set, LiveHeap must be set too.
-	MemoryLimit int64
-	LiveHeap    func() uint64
+	// LiveHeap returns the bytes of the heap that are in use. It must be set if the configuration has a memory limit.
+	LiveHeap func() uint64
 	// OnContention is passed on as admission.Config.OnContention. May be nil.
 	OnContention func(bool)
 	// BackupStore, if not nil, receives the backups instead of the store that --backup-url names.

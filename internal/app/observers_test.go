@@ -38,7 +38,7 @@ func (c brokenClock) Now() time.Time {
 func TestBackgroundObserversSurvivePanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := config.Default()
-		cfg.DataDir = dataDir
+		cfg.DataDir, cfg.MemoryLimit = dataDir, 1<<30
 		core, logs := observer.New(zap.ErrorLevel)
 		metrics := observability.NewMetrics(prometheus.NewRegistry(), observability.MetricsOptions{Logger: zap.New(core)})
 		broken := brokenClock{callers: []string{
@@ -47,7 +47,7 @@ func TestBackgroundObserversSurvivePanics(t *testing.T) {
 		m, err := StartMember(t.Context(), &cfg, Outside{
 			FS: memfs.NewMem(), Clock: broken, Logger: zap.NewNop(), Metrics: metrics,
 			Rand: rand.New(rand.NewPCG(1, 2)), LockDB: noEtcd, Getenv: keyIn,
-			MemoryLimit: 1 << 30, LiveHeap: func() uint64 { panic("bug") },
+			LiveHeap: func() uint64 { panic("bug") },
 		})
 		must(t, err)
 		defer stopMember(t, m)

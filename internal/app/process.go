@@ -19,6 +19,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
@@ -60,6 +61,9 @@ type System struct {
 	RunProgram keyring.RunFunc
 	// Proxy runs `etcd gateway` or `etcd grpc-proxy` and returns the exit code.
 	Proxy func(ctx context.Context) int
+	// LimitMemory is given the value of --memory-limit and returns the limit in effect, like memlimit.Apply. If it is
+	// nil, the value is used as it is.
+	LimitMemory func(limit int64) int64
 	// OnContention is passed on as admission.Config.OnContention. May be nil.
 	OnContention func(bool)
 }
@@ -157,6 +161,7 @@ func run(
 	}
 	setLibraryLogs(cfg.Log, lg, logs.Text)
 	cfg = useDefaultHost(cfg, lg)
+	cfg = useMemoryLimit(cfg, sys, lg)
 	if exit, err := checkDataDir(sys.FS, cfg.DataDir, lg); err != nil {
 		return exit, err
 	}
@@ -301,7 +306,6 @@ func outside(sys System, lg *zap.Logger, metrics *observability.Metrics) Outside
 		Getenv:       getenv(sys.Environ),
 		RunProgram:   sys.RunProgram,
 		HoldSignals:  sys.HoldSignals,
-		MemoryLimit:  memoryLimit(sys.ReadFile),
 		LiveHeap:     liveHeap,
 		OnContention: sys.OnContention,
 	}
@@ -327,6 +331,7 @@ func Embed(ctx context.Context, cfg config.Config, notes []config.Note, lg *zap.
 		lg.Log(n.Level, n.Msg, n.Fields...)
 	}
 	cfg = useDefaultHost(cfg, lg)
+	cfg = useMemoryLimit(cfg, sys, lg)
 	logStart(&cfg, outside(sys, lg, metrics))
 	n, err := StartNode(ctx, &cfg, outside(sys, lg, metrics))
 	if err != nil {
@@ -404,6 +409,15 @@ func newMetrics(cfg config.Config, sys System, lg *zap.Logger) *observability.Me
 	}
 	m.Server.QuotaBytes.Set(float64(quota))
 	return m
+}
+
+// useMemoryLimit replaces the value of --memory-limit with the limit in effect.
+func useMemoryLimit(cfg config.Config, sys System, lg *zap.Logger) config.Config {
+	if sys.LimitMemory != nil {
+		cfg.MemoryLimit = sys.LimitMemory(cfg.MemoryLimit)
+		lg.Info("sizing buffers for the memory limit", zap.String("memory-limit", humanize.IBytes(uint64(cfg.MemoryLimit))))
+	}
+	return cfg
 }
 
 // useDefaultHost advertises the host's own address if the configuration listens on all addresses

@@ -39,6 +39,8 @@ type Config struct {
 	Backup     Backup
 	Admission  Admission
 	Scrub      Scrub
+	// MemoryLimit is how many bytes of anonymous memory the process may use. 0 selects the default.
+	MemoryLimit int64
 	// ConsoleWrite allows changes through the web console.
 	ConsoleWrite bool
 	// UsageMetrics enables request tracking and the periodic key scan behind the space usage metrics.

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"keelson/internal/base/memlimit"
 )
 
 // option is the value of a setting, and implements flag.Value. Its set function parses a flag or an environment
@@ -171,6 +173,25 @@ func duration(p *time.Duration) option {
 		text: func() string { return p.String() },
 		file: decode(p),
 	}
+}
+
+// memorySize returns an option for a memory limit with an optional unit.
+func memorySize(p *int64) option {
+	set := func(s string) error {
+		v, err := memlimit.Parse(s)
+		if err != nil {
+			return err
+		}
+		*p = v
+		return nil
+	}
+	text := func() string {
+		if *p == 0 {
+			return ""
+		}
+		return strconv.FormatInt(*p, 10)
+	}
+	return option{set: set, text: text, file: fromText(set)}
 }
 
 // urls returns an option for a list of URLs, which is comma-separated both on the command line and in the file.

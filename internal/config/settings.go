@@ -474,6 +474,9 @@ func keelsonSettings(c *Config) []setting {
 		{name: "log-keys", group: groupKeelson, option: boolean(&c.LogKeys),
 			help: "Include the keys of requests in logs, traces, 'etcdctl top' and 'etcdctl slow'. " +
 				"Values are never shown."},
+		{name: "memory-limit", group: groupKeelson, option: memorySize(&c.MemoryLimit),
+			help: "Memory that the member may use, such as 512MiB. Clients are slowed down to stay within it " +
+				"(empty: the lowest of the cgroup's limit, GOMEMLIMIT and the machine's memory)."},
 		{name: "fair-queueing", group: groupKeelson, option: boolean(&c.Admission.Fair),
 			help: "When requests queue up, give each client an equal share instead of serving requests in arrival order."},
 		{name: "max-queue-time", group: groupKeelson, option: duration(&c.Admission.MaxQueueTime),
