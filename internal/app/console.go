@@ -29,6 +29,7 @@ const (
 type webConsole struct {
 	ready   <-chan struct{}
 	callers *caller.Resolver
+	urls    []string // of the console's listeners
 	host    *hosted.Host
 	handler *console.Console // nil without --listen-console-urls
 }
@@ -44,6 +45,7 @@ func (n *Node) newConsole() *webConsole {
 			Serve: func(conn net.Conn) { n.grpc.ServeConn(conn) },
 		},
 	}}
+	c.urls = n.cfg.Listen.Console.Strings()
 	if len(n.cfg.Listen.Console) > 0 {
 		cfg := console.Config{Write: n.cfg.ConsoleWrite, Host: c.host, Clock: n.out.Clock, Logger: n.out.Logger}
 		cfg.Guard = n.out.Metrics.Guard
@@ -126,6 +128,6 @@ func (c *webConsole) ConsoleCode(
 	}
 	return &keelsonv1.ConsoleCodeResponse{
 		Code: c.handler.NewCode(login, consoleCodeLife),
-		Urls: c.host.Config.Listen.Console.Strings(),
+		Urls: c.urls,
 	}, nil
 }
