@@ -6,6 +6,9 @@
 // runs a Front on it, which detects each connection's protocol, performs the TLS handshake, and hands
 // the connection to the gRPC or HTTP server.
 //
+// A Front charges each client connection to the memory budget (account.go), and lets the budget find the requests
+// that wait for their client without progress (progress.go).
+//
 // Other packages determine health (see Health), collect metrics (observability), load certificates (tlsconf),
 // and serve gRPC (grpcserver) and the JSON API under /v3/ (jsongateway).
 //

@@ -9,15 +9,15 @@ import (
 	"math"
 	"net"
 	"net/http"
-	"slices"
 	"sync"
 	"syscall"
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/grpc/peer"
 
 	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
+	"keelson/internal/frontend/grpcserver"
 )
 
 // Default limits of a Front.
@@ -51,8 +51,14 @@ type FrontConfig struct {
 	// IdleTimeout closes connections that send no request for this long, including new connections.
 	// If IdleTimeout is 0, idle connections stay open.
 	IdleTimeout time.Duration
-	Clock       clock.Clock
-	Logger      *zap.Logger
+	// Memory is charged for each connection, until the connection is handed to GRPC. The contexts of HTTP requests
+	// then carry the connection's account, and their peer includes the TLS state. Memory is nil on the peer port.
+	Memory *memory.Budget
+	// Account creates the traffic account of an HTTP connection, like grpcserver.Config.Account. It may be nil, and
+	// is used only with Memory.
+	Account func() grpcserver.Account
+	Clock   clock.Clock
+	Logger  *zap.Logger
 }
 
 // Front serves one listener:
@@ -117,17 +123,18 @@ func (f *Front) start() {
 	httpFrom := net.Listener(f.httpConn)
 	// net/http starts HeaderTimeout as soon as it gets a connection, so a connection that is allowed to stay idle
 	// is held back until its first byte arrives.
-	if f.cfg.Secure != nil || f.cfg.GRPC != nil || f.cfg.IdleTimeout == 0 {
+	if f.cfg.Secure != nil || f.cfg.GRPC != nil || f.cfg.IdleTimeout == 0 || f.cfg.Memory != nil {
 		f.run(f.acceptLoop)
 	} else {
 		httpFrom = f.listener
 	}
 	if f.cfg.HTTP != nil {
 		f.http = &http.Server{
-			Handler:           countRequests(f.cfg.HTTP),
+			Handler:           countRequests(chargeRequests(f.cfg.HTTP)),
 			ReadHeaderTimeout: f.cfg.HeaderTimeout,
 			IdleTimeout:       f.cfg.IdleTimeout,
-			ConnContext:       withPeer,
+			ConnContext:       f.connContext,
+			ConnState:         followState,
 			HTTP2:             f.http2Config(),
 			ErrorLog:          log.New(io.Discard, "", 0), // do not log errors caused by clients
 		}
@@ -144,14 +151,9 @@ func (f *Front) http2Config() *http.HTTP2Config {
 		MaxConcurrentStreams: min(f.cfg.MaxConcurrentStreams, math.MaxInt32),
 		// Requests that wait for memory leave their bodies unread. They must not use up the window of
 		// the connection, which the requests that hold the memory need in order to finish.
-		MaxReceiveBufferPerStream:     64 << 10,
+		MaxReceiveBufferPerStream:     windowBytes,
 		MaxReceiveBufferPerConnection: 1 << 30,
 	}
-}
-
-// withPeer adds the *peer.Peer of a connection to the context of its requests, as gRPC does.
-func withPeer(ctx context.Context, c net.Conn) context.Context {
-	return peer.NewContext(withLimited(ctx, c), &peer.Peer{Addr: c.RemoteAddr(), LocalAddr: c.LocalAddr()})
 }
 
 // run calls the serve function in a goroutine. If that function fails, the Front stops and Err returns the error.
@@ -214,11 +216,15 @@ func (f *Front) acceptLoop() error {
 	const firstPause, longestPause = 5 * time.Millisecond, time.Second
 	pause := firstPause
 	for {
+		if f.cfg.Memory.AwaitConnection(f.ctx) != nil { // Shutdown has begun
+			return net.ErrClosed
+		}
 		c, err := f.listener.Accept()
 		switch {
 		case err == nil:
 			pause = firstPause
-			f.routines.Go(func() { f.route(c) })
+			c, charged := f.openAccount(c)
+			f.routines.Go(func() { f.route(c, charged) })
 		case errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ECONNABORTED):
 			f.cfg.Logger.Warn("cannot accept a connection, trying again", zap.Error(err), zap.Duration("retry-in", pause))
 			timer := f.cfg.Clock.NewTimer(pause)
@@ -236,8 +242,9 @@ func (f *Front) acceptLoop() error {
 	}
 }
 
-// route detects the protocol of a connection and passes it to its server.
-func (f *Front) route(c net.Conn) {
+// route detects the protocol of a connection and passes it to its server. The charged argument is nil if
+// the Front has no budget.
+func (f *Front) route(c net.Conn, charged *accounted) {
 	if !f.hold(c) {
 		_ = c.Close()
 		return
@@ -250,6 +257,13 @@ func (f *Front) route(c net.Conn) {
 	}
 	if l := limitedBelow(known); l != nil && to == f.grpcConn {
 		l.request(1) // gRPC does not report its calls
+	}
+	switch {
+	case charged == nil:
+	case to == f.grpcConn:
+		charged.handToGRPC()
+	default:
+		charged.handToHTTP(known)
 	}
 	to.put(known)
 }
@@ -264,7 +278,7 @@ func (f *Front) rejectsGRPC(c net.Conn) bool {
 		return true
 	}
 	raw, ok := secure.NetConn().(*offering)
-	return !ok || !slices.Contains(raw.protocols, alpnHTTP1)
+	return !ok || !raw.offersHTTP1
 }
 
 // identify detects a connection's protocol. It returns the connection to serve and the queue of the

@@ -16,14 +16,19 @@ func GRPCCredentials() credentials.TransportCredentials { return frontCredential
 type frontCredentials struct{}
 
 func (frontCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return c, authInfo(c), nil
+}
+
+// authInfo returns the TLS state of a connection, or nil if it does not use TLS.
+func authInfo(c net.Conn) credentials.AuthInfo {
 	conn, ok := c.(*tls.Conn)
 	if !ok {
-		return c, nil, nil
+		return nil
 	}
-	return c, credentials.TLSInfo{
+	return credentials.TLSInfo{
 		State:          conn.ConnectionState(),
 		CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity},
-	}, nil
+	}
 }
 
 func (frontCredentials) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {

@@ -3,40 +3,31 @@ package httpserver
 import (
 	"bytes"
 	"net/http"
-	"sync"
+	"sync/atomic"
+
+	"keelson/internal/base/memory"
 )
 
-// costlyPages limits the pages that are large and take milliseconds to render: /metrics and
-// /debug/vars. It renders one page at a time into a buffer, so a client that does not read its
-// response holds only that buffer.
+// costlyPages serves the pages that are large and take milliseconds to render: /metrics and /debug/vars. It
+// renders one page at a time into a buffer, so a client that does not read its response holds only that buffer.
 type costlyPages struct {
 	rendering chan struct{}
-
-	mu   sync.Mutex
-	open map[string]*pageTurns // by remote address
 }
 
-// pageTurns limits the pages that are buffered for one connection.
-type pageTurns struct {
-	taken    chan struct{}
-	requests int // guarded by costlyPages.mu
-}
+// firstPageBytes is the size that is expected of a page until it has been rendered once.
+const firstPageBytes = 64 << 10
 
-// maxPagesPerConn is how many unread pages one connection may have. Its other requests wait.
-const maxPagesPerConn = 16
+func newCostlyPages() *costlyPages { return &costlyPages{rendering: make(chan struct{}, 1)} }
 
-func newCostlyPages() *costlyPages {
-	return &costlyPages{rendering: make(chan struct{}, 1), open: map[string]*pageTurns{}}
-}
-
+// limit wraps the handler of one page. A request waits until it has memory for the largest rendering so far.
 func (c *costlyPages) limit(next http.Handler) http.Handler {
+	var largest atomic.Int64
+	largest.Store(firstPageBytes)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		turns := c.enter(r.RemoteAddr)
-		defer c.leave(r.RemoteAddr)
-		select {
-		case turns.taken <- struct{}{}:
-			defer func() { <-turns.taken }()
-		case <-r.Context().Done():
+		held := memory.Reserve(r.Context(), memory.Responses)
+		defer held.Close()
+		expected := int(largest.Load())
+		if held.Grow(r.Context(), expected) != nil { // the client is gone
 			return
 		}
 		select {
@@ -48,31 +39,11 @@ func (c *costlyPages) limit(next http.Handler) http.Handler {
 		func() {
 			defer func() { <-c.rendering }()
 			next.ServeHTTP(page, r)
+			largest.Store(max(largest.Load(), int64(page.body.Cap())))
 		}()
+		held.Add(page.body.Cap() - expected)
 		_, _ = w.Write(page.body.Bytes()) // fails only if the client has disconnected
 	})
-}
-
-func (c *costlyPages) enter(from string) *pageTurns {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	turns := c.open[from]
-	if turns == nil {
-		turns = &pageTurns{taken: make(chan struct{}, maxPagesPerConn)}
-		c.open[from] = turns
-	}
-	turns.requests++
-	return turns
-}
-
-func (c *costlyPages) leave(from string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	turns := c.open[from]
-	turns.requests--
-	if turns.requests == 0 {
-		delete(c.open, from)
-	}
 }
 
 // bufferedPage buffers the body of a response.

@@ -7,6 +7,8 @@ import (
 	"net"
 	"slices"
 	"time"
+
+	"keelson/internal/base/memory"
 )
 
 // ALPN names of the HTTP versions.
@@ -28,11 +30,11 @@ type Secure struct {
 	Only bool
 }
 
-// offering is a connection that records the ALPN protocols that the client offered, because crypto/tls reports
+// offering is a connection that records whether the client offered HTTP/1.1, because crypto/tls reports
 // only the protocol that was chosen.
 type offering struct {
 	net.Conn
-	protocols []string // set during the handshake
+	offersHTTP1 bool // set during the handshake
 }
 
 // errNoH2 is grpc-go's text for a gRPC client without ALPN.
@@ -46,6 +48,9 @@ var errNoH2 = errors.New("credentials: cannot check peer: missing selected ALPN 
 // server, which recognizes gRPC requests by their content type and forwards them on a slower path.
 func (f *Front) secure(c net.Conn) (net.Conn, *queue) {
 	s := f.cfg.Secure
+	if charged := accountedBelow(c); charged != nil {
+		charged.account.Add(memory.Connections, tlsBytes)
+	}
 	raw := &offering{Conn: c}
 	conn := tls.Server(raw, f.handshake)
 	err := conn.SetDeadline(f.cfg.Clock.Now().Add(f.cfg.HandshakeTimeout))
@@ -71,7 +76,7 @@ func (f *Front) secure(c net.Conn) (net.Conn, *queue) {
 		}
 		_ = conn.Close()
 		return nil, nil
-	case f.cfg.HTTP == nil || f.cfg.GRPC != nil && h2 && (f.cfg.AllHTTP2 || !slices.Contains(raw.protocols, alpnHTTP1)):
+	case f.cfg.HTTP == nil || f.cfg.GRPC != nil && h2 && (f.cfg.AllHTTP2 || !raw.offersHTTP1):
 		return conn, f.grpcConn
 	}
 	return conn, f.httpConn
@@ -85,7 +90,7 @@ func noteOffers(s *Secure) *tls.Config {
 	c := s.Config.Clone()
 	c.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if raw, ok := hello.Conn.(*offering); ok {
-			raw.protocols = slices.Clone(hello.SupportedProtos)
+			raw.offersHTTP1 = slices.Contains(hello.SupportedProtos, alpnHTTP1)
 		}
 		return nil, nil // keep using the same configuration
 	}
