@@ -68,10 +68,12 @@ func (n *Node) buildGRPC() {
 			}
 			http.Error(w, "gRPC only", http.StatusUnsupportedMediaType)
 		}),
-		Codec:         rpc.NewCodec(observer),
-		ConnInfo:      connInfo,
-		Account:       who.accounts(),
-		UnderPressure: s.UnderPressure,
+		Codec:           rpc.NewCodec(observer),
+		ConnInfo:        connInfo,
+		Account:         who.accounts(),
+		Memory:          n.member.Memory,
+		Identify:        func(r grpcserver.Requester) (string, bool) { return s.Callers().Identity(r) },
+		SourcesPinFiles: s.UnderPressure,
 	}
 	if interval, timeout := n.cfg.GRPC.KeepAliveInterval, n.cfg.GRPC.KeepAliveTimeout; interval > 0 && timeout > 0 {
 		c.KeepAliveInterval, c.KeepAliveTimeout = interval, timeout

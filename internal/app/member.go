@@ -20,6 +20,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/vfs"
 	"keelson/internal/config"
 	"keelson/internal/config/tlsconf"
@@ -125,6 +126,7 @@ type Member struct {
 	stopping   chan struct{} // closed by Stop
 	background sync.WaitGroup
 
+	Memory     *memory.Budget // for clients' connections; nil if there is no memory limit
 	Server     *server.Server
 	Conversion *reencrypt.Manager
 	Backups    *scheduler.Manager
@@ -225,6 +227,9 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	m.replica.Start()
 	m.Server.Start()
 	ctx = m.untilStopped()
+	if m.Memory != nil {
+		m.background.Go(func() { m.Memory.Run(ctx) })
+	}
 	m.runEncryption(ctx)
 	m.runBackups(ctx)
 	m.runScrub(ctx)
@@ -265,6 +270,14 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 	quota, limited := m.cfg.Storage.Quota()
 	if !limited {
 		quota = -1
+	}
+	if m.cfg.MemoryLimit > 0 {
+		m.Memory = memory.New(memory.Config{
+			Total:        m.cfg.MemoryLimit / 3,
+			RequiresUser: func() bool { return m.r.machine.Auth.View().Enabled() },
+			Clock:        m.out.Clock,
+			Logger:       m.out.Logger,
+		})
 	}
 	m.hub = watch.NewHub(watch.Config{
 		Source:           func() watch.SourceView { return m.r.machine.KV.View() },

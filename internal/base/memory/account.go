@@ -3,6 +3,7 @@ package memory
 import (
 	"container/list"
 	"context"
+	"net"
 	"sync/atomic"
 	"time"
 )
@@ -57,6 +58,18 @@ func (b *Budget) Open(host string, fixedBytes int, owner Owner) *Account {
 	defer b.mu.Unlock()
 	a.joinLocked(host)
 	return a
+}
+
+// Host returns the name under which a connection from addr is opened: its address without the port.
+func Host(addr net.Addr) string {
+	if addr == nil {
+		return ""
+	}
+	host, _, err := net.SplitHostPort(addr.String())
+	if err != nil {
+		return addr.String()
+	}
+	return host
 }
 
 // NeedsIdentity reports whether the caller should find out who the client is and call Identify. That is the case

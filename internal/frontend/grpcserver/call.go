@@ -149,7 +149,7 @@ func (c *Call) respond(r *Replies, msg []byte, buf mem.Buffer) {
 	cn := c.conn
 	cn.mu.Lock()
 	if !c.state.closed {
-		cn.sendLocked(&c.stream, msg, buf)
+		c.sendLocked(msg, buf)
 	} else if buf != nil {
 		buf.Free()
 	}
@@ -168,10 +168,11 @@ func (c *Call) respondLocked(st *status.Status) {
 	c.responded = true
 	cn.mu.calls.inflight--
 	cn.addInflightLocked(-c.size)
+	c.handlerEndedLocked()
 	if c.state.closed {
 		cn.releaseCallLocked(c)
 	} else {
-		cn.endResponseLocked(&c.stream, st)
+		c.endResponseLocked(st)
 	}
 	cn.resumeCallsLocked()
 }

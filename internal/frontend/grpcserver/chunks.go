@@ -1,5 +1,7 @@
 package grpcserver
 
+import "keelson/internal/base/memory"
+
 // This file implements flow control and bookkeeping for chunks. The code in sendfrom.go builds and writes them.
 
 const (
@@ -8,6 +10,8 @@ const (
 	chunkBytes = 32 * maxFrameBytes
 	// maxGranted limits the total window granted to a connection's unwritten chunks.
 	maxGranted = 2 * chunkBytes
+	// pressureGranted replaces maxGranted while memory is short. Each chunk is then a single frame.
+	pressureGranted = 4 * maxFrameBytes
 )
 
 // chunk is part of a message, encoded as DATA frames and ready to be written. It belongs to the goroutine
@@ -48,43 +52,58 @@ func (q *chunkQueue) take() []*chunk {
 }
 
 // tryGrantLocked grants window to s unless other streams are ahead of s or no window is available.
-func (c *conn) tryGrantLocked(s *stream, want int) bool {
+func (s *stream) tryGrantLocked(want int) bool {
+	c := s.conn
 	o := &c.mu.out
 	if s.state.closed || s.send.bytes > 0 || o.send.available(s) <= 0 || o.chunks.ready.first != nil ||
-		o.chunks.granted >= maxGranted {
+		!c.mayGrantLocked() {
 		return false
 	}
-	c.grantLocked(s, want)
+	s.grantLocked(want)
 	return true
 }
 
+// mayGrantLocked reports whether the connection may have another unwritten chunk.
+func (c *conn) mayGrantLocked() bool {
+	granted := c.mu.out.chunks.granted
+	return granted < pressureGranted || granted < maxGranted && c.memory.Pressure() == memory.None
+}
+
 // grantLocked grants window for a chunk and wakes the goroutine that builds the chunk.
-func (c *conn) grantLocked(s *stream, want int) {
+func (s *stream) grantLocked(want int) {
+	c := s.conn
 	o := &c.mu.out
 	n := min(want, o.send.available(s))
 	if n <= 0 { // SETTINGS has reduced the window
-		c.markReadyLocked(s)
+		s.markReadyLocked()
 		return
+	}
+	if n > maxFrameBytes && c.memory.TryGrow(memory.Responses, n) {
+		c.countQueuedLocked(n)
+	} else {
+		n = min(n, maxFrameBytes)
+		c.addQueuedLocked(n)
 	}
 	o.send.consume(s, n)
 	o.chunks.granted += n
-	c.addQueuedLocked(n)
 	s.chunks.wanted, s.chunks.granted = 0, n
 	s.waiting.wakeSender()
 }
 
 // returnWindowLocked takes back n bytes of unused window, which other streams may be waiting for.
-func (c *conn) returnWindowLocked(s *stream, n int) {
+func (s *stream) returnWindowLocked(n int) {
+	c := s.conn
 	if n == 0 {
 		return
 	}
 	o := &c.mu.out
 	o.send.blocked.remove(s)
 	s.send.windowDelta += n
-	c.markReadyLocked(s)
+	s.progress.bytes -= int64(n)
+	s.markReadyLocked()
 	o.send.window += n
 	c.releaseGrantLocked(n)
-	if o.send.ready.first != nil || o.chunks.ready.first != nil {
+	if o.hasReady() {
 		c.wakeLocked()
 	}
 }
@@ -105,7 +124,8 @@ func (c *conn) chunkWrittenLocked(p *chunk, ok bool) {
 }
 
 // dropChunkLocked drops the pending chunk of a closed stream.
-func (c *conn) dropChunkLocked(s *stream) {
+func (s *stream) dropChunkLocked() {
+	c := s.conn
 	p, o := s.chunks.pending, &c.mu.out
 	if p == nil {
 		return
@@ -117,6 +137,6 @@ func (c *conn) dropChunkLocked(s *stream) {
 			break
 		}
 	}
-	c.returnWindowLocked(s, p.window)
+	s.returnWindowLocked(p.window)
 	close(p.done)
 }

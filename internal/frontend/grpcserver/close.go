@@ -5,6 +5,8 @@ import (
 	"errors"
 
 	"golang.org/x/net/http2"
+
+	"keelson/internal/base/memory"
 )
 
 // rejectStream resets a stream that was not opened.
@@ -21,7 +23,7 @@ func (c *conn) resetStream(id uint32, code http2.ErrCode) error {
 	c.mu.Lock()
 	s, idle := c.mu.streams.open[id], id > c.mu.streams.last
 	if s != nil {
-		c.abortLocked(s, errCanceled)
+		s.abortLocked(errCanceled)
 	}
 	c.mu.out.bytes = appendReset(c.mu.out.begin(c.srv), id, code)
 	c.wakeLocked()
@@ -33,12 +35,13 @@ func (c *conn) resetStream(id uint32, code http2.ErrCode) error {
 }
 
 // resetLocked resets an open stream. err is passed to abortLocked.
-func (c *conn) resetLocked(s *stream, code http2.ErrCode, err error) {
+func (s *stream) resetLocked(code http2.ErrCode, err error) {
+	c := s.conn
 	if s.state.closed {
 		return
 	}
 	id := s.id
-	c.abortLocked(s, err)
+	s.abortLocked(err)
 	c.mu.out.bytes = appendReset(c.mu.out.begin(c.srv), id, code)
 	c.wakeLocked()
 }
@@ -63,7 +66,7 @@ func (c *conn) abortStreams(err error) {
 	c.mu.Lock()
 	c.mu.closed = true
 	for _, s := range c.mu.streams.open {
-		c.abortLocked(s, err)
+		s.abortLocked(err)
 	}
 	c.mu.out.written.Broadcast()
 	c.unlockAndNotify()
@@ -71,19 +74,20 @@ func (c *conn) abortStreams(err error) {
 
 // abortLocked closes a stream before its response is complete. The stream's context and receiver are
 // given err as the reason.
-func (c *conn) abortLocked(s *stream, err error) {
+func (s *stream) abortLocked(err error) {
 	if s.state.closed {
 		return
 	}
 	s.err = err
 	if !s.response.ended || s.ctx != nil {
-		c.notifyClosedLocked(s, err)
+		s.notifyClosedLocked(err)
 	}
-	c.removeLocked(s)
+	s.removeLocked()
 }
 
 // notifyClosedLocked adds a notification for the receiver of a closed stream.
-func (c *conn) notifyClosedLocked(s *stream, err error) {
+func (s *stream) notifyClosedLocked(err error) {
+	c := s.conn
 	if call, ok := s.receiver.(*Call); ok {
 		call.refs++
 	}
@@ -91,12 +95,14 @@ func (c *conn) notifyClosedLocked(s *stream, err error) {
 }
 
 // removeLocked closes a stream and releases what it holds.
-func (c *conn) removeLocked(s *stream) {
+func (s *stream) removeLocked() {
+	c := s.conn
 	s.state.closed = true
 	delete(c.mu.streams.open, s.id)
+	c.memory.Add(memory.Requests, -s.fixedCost())
 	s.headers.openStreams--
-	if s.headers.openStreams == 0 {
-		c.addHeaderBytesLocked(-s.headers.listBytes)
+	if s.state.pending {
+		c.mu.calls.pending--
 	}
 	s.leaveList()
 	if s.send.blockedIndex > 0 {
@@ -105,18 +111,17 @@ func (c *conn) removeLocked(s *stream) {
 	if s.timer.index > 0 {
 		c.mu.timers.remove(s)
 	}
-	c.dropChunkLocked(s)
+	s.dropChunkLocked()
 	c.mu.streams.remember(s.id, s.state.remoteClosed)
-	c.setHeldLocked(s, 0)
+	s.releaseLongLocked()
+	s.setHeldLocked(0)
 	c.addQueuedLocked(s.send.shared - s.send.bytes)
 	s.send.free()
-	c.dropUncompressedLocked(s)
+	s.dropUncompressedLocked()
 	s.waiting.onDrain = nil
 	s.waiting.wakeSender()
 	if call, ok := s.receiver.(*Call); ok && call.responded {
 		c.releaseCallLocked(call)
 	}
-	c.releaseAdmittedLocked(s)
-	c.resumeMessagesLocked()
 	c.closeIfDrainedLocked()
 }

@@ -6,6 +6,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/mem"
+
+	"keelson/internal/base/memory"
 )
 
 // Messages are compressed in the background, on the Server's workers, because a single goroutine
@@ -16,32 +18,35 @@ import (
 // Only one compressor works on a stream at a time, so its messages stay in order. Waiting messages count
 // as queued, so a backlog defers new calls just as a client that does not read would.
 
-// maxCompressors limits the concurrent compressors per connection. Each needs about 1 MiB.
+// maxCompressors limits the concurrent compressors per connection.
 const maxCompressors = 4
 
-// sendLocked sends a message, compressed if the client uses compression. If buf is nil, sendLocked copies
-// data. Otherwise data is the content of buf, and sendLocked takes over the caller's reference to buf.
-func (c *conn) sendLocked(s *stream, data []byte, buf mem.Buffer) {
-	if s.compressor != nil && (len(data) > 0 || s.send.uncompressed != nil) {
+// sendLocked sends a message, compressed if the client uses compression and there is memory for it. If buf is nil,
+// sendLocked copies data. Otherwise data is the content of buf, and sendLocked takes over the caller's reference to buf.
+func (s *stream) sendLocked(data []byte, buf mem.Buffer) {
+	c := s.conn
+	if s.send.uncompressed != nil || s.compressor != nil && len(data) > 0 && c.memory.Pressure() == memory.None {
 		if buf == nil {
 			data = append([]byte(nil), data...)
 		}
-		c.compressLocked(s, segment{data: data, buf: buf})
+		s.compressLocked(segment{data: data, buf: buf})
 		return
 	}
-	c.writeMessageLocked(s, 0, data, buf)
+	s.writeMessageLocked(0, data, buf)
 }
 
 // sendSharedLocked queues a message from Replies.SendShared. The compressed form is not shared, so if
-// compressing would exceed the limits, the message is sent uncompressed, which every client accepts.
-func (c *conn) sendSharedLocked(s *stream, size int, content io.Reader) {
-	c.sendHeadersLocked(s)
+// there is no memory for it, the message is sent uncompressed, which every client accepts.
+func (s *stream) sendSharedLocked(size int, content io.Reader) {
+	c := s.conn
+	s.sendHeadersLocked()
 	if s.state.closed {
 		return
 	}
 	g := segment{shared: &io.LimitedReader{R: content, N: int64(size)}}
-	if s.compressor != nil && c.mayQueueLocked(size) && !c.srv.budget.full(&c.srv.cfg.Limits) {
-		c.compressLocked(s, g)
+	if s.compressor != nil && c.tryQueueLocked(size) {
+		c.addQueuedLocked(-size) // compressLocked counts it again
+		s.compressLocked(g)
 		return
 	}
 	g.prefixLeft = prefixBytes
@@ -51,7 +56,7 @@ func (c *conn) sendSharedLocked(s *stream, size int, content io.Reader) {
 		u.bypassBytes += g.len()
 		return
 	}
-	c.queueLocked(s, g)
+	s.queueLocked(g)
 }
 
 // compressQueue holds the streams that need a compressor. It is guarded by conn.mu.
@@ -61,7 +66,8 @@ type compressQueue struct {
 }
 
 // compressLocked queues a message, which has no length prefix yet, for a compressor.
-func (c *conn) compressLocked(s *stream, g segment) {
+func (s *stream) compressLocked(g segment) {
+	c := s.conn
 	if s.send.uncompressed == nil {
 		s.send.uncompressed = new(uncompressedQueue)
 		if call, ok := s.receiver.(*Call); ok {
@@ -70,6 +76,7 @@ func (c *conn) compressLocked(s *stream, g segment) {
 		c.mu.compress.streams = append(c.mu.compress.streams, s)
 		if c.mu.compress.workers < maxCompressors {
 			c.mu.compress.workers++
+			c.memory.Add(memory.Responses, compressorBytes)
 			c.srv.workers.run(c.compressQueued)
 		}
 	}
@@ -92,10 +99,10 @@ func (c *conn) compressQueued() {
 			u.messages = u.messages[1:]
 			if g.prefixLeft > 0 {
 				u.bypassBytes -= g.len()
-				c.queueLocked(s, g)
+				s.queueLocked(g)
 				c.wakeLocked()
 			} else {
-				c.compressUnlocking(s, g)
+				s.compressUnlocking(g)
 			}
 		}
 		if len(s.send.uncompressed.messages) > 0 {
@@ -104,9 +111,9 @@ func (c *conn) compressQueued() {
 		}
 		s.send.uncompressed = nil
 		if s.response.ended && !s.state.closed && s.send.bytes == 0 {
-			c.completeResponseLocked(s, false)
+			s.completeResponseLocked(false)
 		}
-		c.notifyDrainedLocked(s)
+		s.notifyDrainedLocked()
 		c.wakeLocked()
 		if call, ok := s.receiver.(*Call); ok {
 			c.releaseCallLocked(call)
@@ -114,11 +121,13 @@ func (c *conn) compressQueued() {
 	}
 	q.streams = nil
 	q.workers--
+	c.memory.Add(memory.Responses, -compressorBytes)
 	c.unlockAndNotify()
 }
 
 // compressUnlocking compresses a message and sends it.
-func (c *conn) compressUnlocking(s *stream, g segment) {
+func (s *stream) compressUnlocking(g segment) {
+	c := s.conn
 	c.unlockAndNotify()
 	var p *compressedMessage
 	var err error
@@ -138,22 +147,22 @@ func (c *conn) compressUnlocking(s *stream, g segment) {
 		return // dropUncompressedLocked has subtracted size
 	case err != nil:
 		c.srv.cfg.Logger.Error("failed to compress a response", zap.String("encoding", s.compressor.Name()), zap.Error(err))
-		c.resetLocked(s, http2.ErrCodeInternal, errCanceled)
+		s.resetLocked(http2.ErrCodeInternal, errCanceled)
 		return
 	}
 	s.send.uncompressed.bytes -= size
 	c.addQueuedLocked(-size)
-	c.queueCompressedLocked(s, p)
+	s.queueCompressedLocked(p)
 	c.wakeLocked()
 }
 
 // queueCompressedLocked is like writeMessageLocked, but for a compressed message.
-func (c *conn) queueCompressedLocked(s *stream, p *compressedMessage) {
+func (s *stream) queueCompressedLocked(p *compressedMessage) {
 	if len(p.parts) == 1 {
-		c.writeMessageLocked(s, p.flag, p.parts[0], mem.SliceBuffer(p.parts[0]))
+		s.writeMessageLocked(p.flag, p.parts[0], mem.SliceBuffer(p.parts[0]))
 		return
 	}
-	c.sendHeadersLocked(s)
+	s.sendHeadersLocked()
 	if s.state.closed {
 		return
 	}
@@ -163,7 +172,7 @@ func (c *conn) queueCompressedLocked(s *stream, p *compressedMessage) {
 			g.prefixLeft = prefixBytes
 			putPrefix(g.prefix[:], p.flag, p.bytes)
 		}
-		c.queueLocked(s, g)
+		s.queueLocked(g)
 	}
 }
 
@@ -237,16 +246,14 @@ func (s *stream) compress(size int, next func(n int) ([]byte, error)) (*compress
 
 // reserveCompression reserves memory to compress a message from a Source. The length precedes the
 // content, so the whole compressed message is held before the first byte is sent. It returns 0 if
-// the limits do not allow that. Then the message is sent uncompressed, which every client accepts.
+// there is no memory for that. Then the message is sent uncompressed, which every client accepts.
 func (c *conn) reserveCompression(size int) (held int) {
-	const compressorBytes = 1 << 20
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	held = size + compressorBytes
-	if size == 0 || c.mu.out.send.queued+held > c.srv.cfg.Limits.MaxQueuedBytes || c.queuedFullLocked() {
+	if size == 0 || !c.tryQueueLocked(held) {
 		return 0
 	}
-	c.addQueuedLocked(held)
 	return held
 }
 
@@ -267,7 +274,7 @@ func (s *stream) sendCompressedFrom(size int, src Source, held int, onStart, end
 		return false, err
 	}
 	if !s.state.closed {
-		c.queueCompressedLocked(s, p)
+		s.queueCompressedLocked(p)
 	}
 	if s.state.closed {
 		return true, errStreamClosed

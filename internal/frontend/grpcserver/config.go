@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/encoding/proto"
 
 	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
 )
 
 // Config is the configuration of a Server. Clock and Logger are required.
@@ -34,13 +35,19 @@ type Config struct {
 	// KeepAliveInterval is how long a connection may be silent before the server pings. The default is
 	// 2 hours.
 	KeepAliveInterval time.Duration
-	// KeepAliveTimeout is how long the client may take to acknowledge a ping or, under pressure, to
-	// read what one write sends. The default is 20 seconds.
+	// KeepAliveTimeout is how long the client may take to acknowledge a ping or, while SourcesPinFiles
+	// returns true, to read what one write sends. The default is 20 seconds.
 	KeepAliveTimeout time.Duration
-	// UnderPressure reports whether unread responses hold resources that are needed elsewhere. Clients
-	// that have stopped reading are cut off only while it returns true or Limits.TotalQueuedBytes is
-	// reached. It is called with a connection's lock held and must not block. It may be nil.
-	UnderPressure func() bool
+	// SourcesPinFiles reports whether unread responses keep files on disk that are no longer needed. While it
+	// returns true, clients that have stopped reading are cut off. It is called with a connection's lock held and
+	// must not block. It may be nil.
+	SourcesPinFiles func() bool
+
+	// Memory is charged for what connections hold. If it is nil, their memory is not limited.
+	Memory *memory.Budget
+	// Identify returns the identity to charge a connection to. It is called for each new call until it returns true,
+	// and must not block. If it is nil, connections stay charged to their addresses.
+	Identify func(Requester) (name string, ok bool)
 
 	// HTTP serves requests that are not gRPC. If it is nil, they get status 415, as with grpc-go.
 	HTTP http.Handler
@@ -87,6 +94,10 @@ type Observer interface {
 // withDefaults returns a copy of c in which zero fields are set to their defaults.
 func (c Config) withDefaults() Config {
 	const defaultMessageBytes = 4 << 20 // grpc-go's default
+	if c.Limits.ConnWindowBytes == 0 {
+		// A client may send a whole window before it learns that it is throttled.
+		c.Limits.ConnWindowBytes = int(min(max(c.Memory.Total()/256, 128<<10), 1<<20))
+	}
 	c.Limits = c.Limits.withDefaults()
 	if n := c.MaxConcurrentStreams; n > 0 && int64(n) < int64(c.Limits.MaxStreams) {
 		c.Limits.MaxStreams = int(n)
@@ -103,6 +114,9 @@ func (c Config) withDefaults() Config {
 	}
 	return c
 }
+
+// sourcesPinFiles calls SourcesPinFiles, if it is set.
+func (c *Config) sourcesPinFiles() bool { return c.SourcesPinFiles != nil && c.SourcesPinFiles() }
 
 type discard struct{}
 

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"keelson/internal/base/lockorder"
+	"keelson/internal/base/memory"
 )
 
 // conn is one HTTP/2 connection. The reader field belongs to the reader goroutine. All state that is
@@ -33,14 +34,16 @@ type conn struct {
 	nc          net.Conn
 	peer        peer.Peer
 	account     Account         // may be nil
-	ctx         context.Context // carries peer
+	memory      *memory.Account // nil without Config.Memory
+	ctx         context.Context // carries the peer and the accounts
 	tls         *tls.ConnectionState
 	nonblocking *nonblockingWriter // nil if nc is not a socket
 	wake        chan struct{}      // signals that the writer goroutine has work
 	done        chan struct{}      // closed when the connection has ended
 
-	reader   reader
-	lastRead atomic.Int64 // time of the last read, as an instant
+	reader     reader
+	backlogged atomic.Bool  // more than backlogBytes are queued
+	lastRead   atomic.Int64 // time of the last read, as an instant
 
 	// The Server's list of connections. Guarded by Server.mu.
 	nextConn, previousConn *conn
@@ -52,9 +55,9 @@ type conn struct {
 		closed  bool // if set, no more streams are opened and nothing more is sent
 		streams streamTable
 		// Receiving.
-		recv            connRecv
+		throttle        throttle
+		input           progress
 		calls           callCounts
-		http            httpHandlers
 		readBufferGrown bool // the read buffer shrinks when the connection is silent
 		// Sending.
 		out      output
@@ -65,12 +68,13 @@ type conn struct {
 		// Timers, and the end of the connection.
 		timers    streamHeap // streams with a timer, the earliest first
 		keepalive keepalive
+		walkedAt  instant // when ResetStalled last examined the streams
 		drain     drainState
 		notify    notifications
 	}
 }
 
-func newConn(s *Server, nc net.Conn) *conn {
+func newConn(s *Server, nc net.Conn, keepAlive bool) *conn {
 	c := &conn{srv: s, nc: nc, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	c.timer.index = -1
 	c.peer = peer.Peer{Addr: nc.RemoteAddr(), LocalAddr: nc.LocalAddr()}
@@ -90,10 +94,14 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.mu.timers.before = func(a, b *stream) bool { return a.timer.at < b.timer.at }
 	c.mu.timers.place = func(s *stream) *int32 { return &s.timer.index }
 	c.mu.out.send.window, c.mu.out.send.initialWindow = initialWindow, initialWindow
+	c.mu.throttle = throttle{window: s.cfg.Limits.StreamWindowBytes, streams: s.streamHeadroom()}
+	c.mu.calls.allowance = allowanceBytes
 	now := s.time.now()
 	c.lastRead.Store(int64(now))
+	c.mu.keepalive.disabled = !keepAlive
 	c.mu.keepalive.handshakeUntil = now + instant(s.cfg.Limits.HandshakeTimeout)
 	c.appendPreface() // no other goroutine can send anything before the preface
+	c.openAccount()
 	return c
 }
 
@@ -122,7 +130,7 @@ func (c *conn) appendPreface() {
 		{ID: http2.SettingMaxFrameSize, Val: maxFrameBytes},
 		{ID: http2.SettingInitialWindowSize, Val: uint32(limits.StreamWindowBytes)},
 		{ID: http2.SettingMaxHeaderListSize, Val: uint32(limits.MaxHeaderBytes)},
-		{ID: http2.SettingMaxConcurrentStreams, Val: uint32(limits.MaxStreams)},
+		{ID: http2.SettingMaxConcurrentStreams, Val: uint32(c.mu.throttle.streams)},
 	}
 	out := appendSettings(c.mu.out.begin(c.srv), settings...)
 	if more := limits.ConnWindowBytes - initialWindow; more > 0 {

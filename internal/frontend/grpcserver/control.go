@@ -107,9 +107,9 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 	c.mu.Lock()
 	s, idle := c.mu.streams.open[h.stream], h.stream > c.mu.streams.last
 	if s != nil { // if the stream is gone, its response was already complete
-		c.countCancelLocked(s)
+		s.countCancelLocked()
 		s.state.remoteClosed = true // further frames for this stream are errors
-		c.abortLocked(s, errCanceled)
+		s.abortLocked(errCanceled)
 		if s.ctx != nil { // a handler may be waiting on the context
 			c.reader.woken++
 		}
@@ -140,7 +140,7 @@ func (c *conn) windowUpdateFrame(h frameHeader, payload []byte) error {
 		c.mu.out.send.blocked.remove(s)
 		s.send.windowDelta += increment
 		overflow = c.mu.out.send.windowOf(s) > maxWindow
-		c.markReadyLocked(s)
+		s.markReadyLocked()
 		c.wakeLocked()
 	}
 	c.unlockAndNotify()

@@ -34,7 +34,7 @@ func (c *conn) dataFrame(h frameHeader, payload []byte) error {
 		return nil
 	case s == nil || s.state.remoteClosed:
 		code = http2.ErrCodeStreamClosed
-	case h.length > s.recv.window:
+	case !s.mayReceiveLocked(h.length):
 		code = http2.ErrCodeFlowControl
 	}
 	if code != 0 {
@@ -43,9 +43,7 @@ func (c *conn) dataFrame(h frameHeader, payload []byte) error {
 	}
 	s.recv.window -= h.length
 	s.state.remoteClosed = end
-	if end && s.recv.held+s.recv.admitted > 0 {
-		c.requestEndedLocked(s)
-	}
+	s.progress.bytes += int64(len(data))
 	responseEnded := s.response.ended
 	c.mu.Unlock()
 	return c.handleData(s, data, end, responseEnded)
@@ -64,14 +62,14 @@ func (c *conn) handleData(s *stream, data []byte, end, responseEnded bool) error
 	if body, ok := s.receiver.(*httpCall); ok {
 		body.receiveBody(data)
 	} else if st := s.parseMessages(data); st != nil {
-		c.rejectRequest(s, st)
+		s.rejectRequest(st)
 		return nil
 	}
 	if end {
 		return c.endOfRequest(s)
 	}
 	s.receiver.retain()
-	c.updateWindow(s)
+	s.updateWindow()
 	if len(data) == 0 {
 		return c.countEmptyFrame()
 	}
@@ -91,55 +89,41 @@ func (c *conn) endOfRequest(s *stream) error {
 		st = s.receiver.halfClosed()
 	}
 	if st != nil {
-		c.rejectRequest(s, st)
+		s.rejectRequest(st)
 	}
 	return nil
 }
 
 // updateWindow accounts for the request bytes that a stream holds, and sends WINDOW_UPDATE if the
 // client may send more.
-func (c *conn) updateWindow(s *stream) {
-	held, missing := s.request.partial.len(), max(0, s.request.partial.need-s.request.partial.len())
-	if call, ok := s.receiver.(*Call); ok {
-		held += len(call.msg) // the message is complete, but END_STREAM has not arrived
+func (s *stream) updateWindow() {
+	c := s.conn
+	p := &s.request.partial
+	held, missing := p.capacity(), max(0, p.need-p.len())
+	if call, ok := s.receiver.(*Call); ok && call.hasMsg {
+		held += cap(*call.pooled) // the message is complete, but END_STREAM has not arrived
 	}
 	c.mu.Lock()
+	defer c.unlockAndNotify()
 	if s.state.closed {
-		c.unlockAndNotify()
 		return
 	}
-	c.setHeldLocked(s, held+s.recv.unread)
-	var exceeded *status.Status
-	if s.recv.held > 0 {
-		exceeded = c.bufferedFullLocked()
+	s.recv.missing = missing
+	s.setHeldLocked(held + s.recv.unread)
+	if !s.refuseIfFullLocked() {
+		s.updateWindowLocked(missing)
 	}
-	c.updateWindowLocked(s, missing)
-	c.resumeMessagesLocked()
-	c.unlockAndNotify()
-	if exceeded != nil {
-		c.rejectUnfinished(s, exceeded)
-	}
-}
-
-// rejectUnfinished ends a request that would exceed the limits for incomplete requests.
-func (c *conn) rejectUnfinished(s *stream, st *status.Status) {
-	if !s.response.http {
-		c.rejectRequest(s, st)
-		return
-	}
-	c.mu.Lock()
-	c.resetLocked(s, http2.ErrCodeEnhanceYourCalm, errCanceled) // the response may have started
-	c.unlockAndNotify()
 }
 
 // rejectRequest ends a request with an error status.
-func (c *conn) rejectRequest(s *stream, st *status.Status) {
+func (s *stream) rejectRequest(st *status.Status) {
+	c := s.conn
 	s.request.partial.free()
 	c.mu.Lock()
 	if !s.response.ended && !s.state.closed {
-		c.notifyClosedLocked(s, st.Err())
+		s.notifyClosedLocked(st.Err())
 	}
-	c.endResponseLocked(s, st)
+	s.endResponseLocked(st)
 	c.wakeLocked()
 	c.unlockAndNotify()
 }

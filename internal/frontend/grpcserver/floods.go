@@ -42,7 +42,8 @@ const cancelPause = 50 * time.Microsecond
 
 // countCancelLocked counts the client's reset of a stream, unless the stream is old or the client
 // may have seen a response. clientv3 ends each KeepAliveOnce by canceling it after the response.
-func (c *conn) countCancelLocked(s *stream) {
+func (s *stream) countCancelLocked() {
+	c := s.conn
 	now := instant(c.lastRead.Load())
 	age := now - s.request.opened
 	if age >= uncountedAfter || s.response.headersSent && age > 0 {

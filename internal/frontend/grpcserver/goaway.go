@@ -23,6 +23,7 @@ type drainState struct {
 	// that output is written, and the client then has until closeAt to close its side.
 	closing, closed bool
 	closeAt         instant
+	evicted         bool // see accountOwner.Evict
 }
 
 func (d *drainState) next() instant {
@@ -80,8 +81,15 @@ func (c *conn) closeIfDrainedLocked() {
 // writtenLocked is called after the connection's last write.
 func (d *drainState) writtenLocked(c *conn) {
 	d.closed = true
-	d.closeAt = c.srv.time.now() + lingerTime
-	c.armLocked(d.closeAt)
+	d.closeAfterLocked(c, lingerTime)
+}
+
+// closeAfterLocked has the socket closed after the given time at the latest.
+func (d *drainState) closeAfterLocked(c *conn, after instant) {
+	if at := c.srv.time.now() + after; d.closeAt == 0 || at < d.closeAt {
+		d.closeAt = at
+		c.armLocked(at)
+	}
 }
 
 // closeWrite closes the sending side of the connection, so that the client closes its own side.

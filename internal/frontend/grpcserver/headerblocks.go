@@ -147,6 +147,7 @@ func (c *conn) decode(block []byte) (*requestHeaders, error) {
 	}
 	h := c.srv.newHeaders()
 	d.decoding = h
+	defer func() { d.decoding = nil }()
 	if _, err := d.decoder.Write(block); err != nil {
 		return nil, connError{http2.ErrCodeCompression, err.Error()}
 	}

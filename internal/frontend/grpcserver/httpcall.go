@@ -1,7 +1,6 @@
 package grpcserver
 
 import (
-	"container/list"
 	"context"
 	"fmt"
 	"io"
@@ -30,42 +29,10 @@ type httpCall struct {
 	// These deadlines are set through http.ResponseController. Zero means no deadline.
 	readDeadline, writeDeadline instant
 
-	run     func()        // runs the handler
-	queued  *list.Element // the call's entry in httpHandlers.waiting, or nil if it is not waiting
-	counted bool          // the call is counted in httpHandlers.running
+	run func() // runs the handler
 }
 
-// httpHandlers enforces Limits.MaxHTTPHandlers for a connection. It is guarded by conn.mu.
-type httpHandlers struct {
-	running int
-	waiting list.List // of *httpCall, oldest first; each is an open stream, so MaxStreams bounds it
-}
-
-// startHTTPHandlersLocked starts waiting handlers as far as the limit allows.
-func (c *conn) startHTTPHandlersLocked() {
-	h := &c.mu.http
-	for h.waiting.Len() > 0 && h.running < c.srv.cfg.Limits.MaxHTTPHandlers {
-		call := h.waiting.Remove(h.waiting.Front()).(*httpCall)
-		call.queued, call.counted = nil, true
-		h.running++
-		c.mu.notify.calls = append(c.mu.notify.calls, func() { c.srv.spawn(call.run) })
-	}
-}
-
-// stopCounting gives the call's slot among the running handlers to a waiting handler. It may be called
-// more than once.
-func (h *httpCall) stopCounting() {
-	c := h.conn
-	c.mu.Lock()
-	defer c.unlockAndNotify()
-	if h.counted {
-		h.counted = false
-		c.mu.http.running--
-		c.startHTTPHandlersLocked()
-	}
-}
-
-// openHTTP runs the http.Handler on a goroutine of its own, as soon as the limit allows.
+// openHTTP runs the http.Handler on a goroutine of its own, as soon as there is memory for it.
 func (c *conn) openHTTP(id uint32, h *requestHeaders, endStream bool) error {
 	req, err := c.request(h, endStream)
 	if err != nil {
@@ -79,14 +46,13 @@ func (c *conn) openHTTP(id uint32, h *requestHeaders, endStream bool) error {
 	call := &httpCall{expectsContinue: strings.EqualFold(req.Header.Get("Expect"), "100-continue")}
 	call.response.http = true
 	s := &call.stream
-	s.receiver = call
+	s.receiver, s.state.pending = call, true
 	if !endStream {
 		req.Body = (*httpBody)(call)
 	} else {
 		call.bodyErr = io.EOF
 	}
 	c.addStream(s, id, h, endStream)
-	c.reader.woken++
 	c.mu.Lock()
 	defer c.unlockAndNotify()
 	if s.state.closed {
@@ -94,13 +60,21 @@ func (c *conn) openHTTP(id uint32, h *requestHeaders, endStream bool) error {
 	}
 	ctx := context.WithValue(s.contextLocked(), http.LocalAddrContextKey, c.nc.LocalAddr())
 	call.run = func() {
-		defer call.stopCounting()
+		defer call.ended()
 		w := &responseWriter{call: call, header: http.Header{}, headRequest: req.Method == http.MethodHead}
 		w.serve(c.srv.cfg.HTTP, req.WithContext(ctx))
 	}
-	call.queued = c.mu.http.waiting.PushBack(call)
-	c.startHTTPHandlersLocked()
+	c.mu.calls.deferred.push(s) // the reader starts it after this batch of frames
 	return nil
+}
+
+// ended is called when the handler has returned.
+func (h *httpCall) ended() {
+	c := h.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	h.handlerEndedLocked()
+	c.resumeCallsLocked()
 }
 
 // request converts request headers to an http.Request.
@@ -149,7 +123,7 @@ func (w *responseWriter) serve(h http.Handler, req *http.Request) {
 		}
 		c.mu.Lock()
 		defer c.unlockAndNotify()
-		c.resetLocked(&w.call.stream, http2.ErrCodeInternal, errCanceled)
+		w.call.resetLocked(http2.ErrCodeInternal, errCanceled)
 	}()
 	h.ServeHTTP(w, req)
 	w.finish()
@@ -162,7 +136,7 @@ func (h *httpCall) receiveBody(b []byte) {
 	c.mu.Lock()
 	defer c.unlockAndNotify()
 	if h.bodyClosed { // the handler has stopped reading
-		c.updateWindowLocked(&h.stream, 0)
+		h.updateWindowLocked(0)
 		return
 	}
 	h.body = append(h.body, b...)
@@ -192,13 +166,6 @@ func (h *httpCall) closed(err error) {
 	if err == nil {
 		err = errCanceled
 	}
-	c := h.conn
-	c.mu.Lock()
-	if h.queued != nil {
-		c.mu.http.waiting.Remove(h.queued)
-		h.queued = nil
-	}
-	c.mu.Unlock()
 	h.endBody(err)
 }
 
@@ -230,7 +197,7 @@ func (b *httpBody) Read(p []byte) (int, error) {
 			if len(b.body) == 0 {
 				b.body = nil
 			}
-			c.consumedLocked(&b.stream, n)
+			b.consumedLocked(n)
 			c.unlockAndNotify()
 			return n, nil
 		case b.bodyErr != nil:
@@ -240,8 +207,12 @@ func (b *httpBody) Read(p []byte) (int, error) {
 		if b.expectsContinue && !b.response.headersSent && !b.state.closed {
 			b.expectsContinue = false
 			block := appendHTTPStatus(c.mu.headers.begin(), http.StatusContinue)
-			c.writeHeadersLocked(&b.stream, block, false)
+			b.writeHeadersLocked(block, false)
 			c.wakeLocked()
+		}
+		if !b.recv.keepWindow { // the handler has the memory for what it reads
+			b.recv.keepWindow = true
+			b.updateWindowLocked(0)
 		}
 		if b.readable == nil {
 			b.readable = make(chan struct{})
@@ -258,6 +229,6 @@ func (b *httpBody) Close() error {
 	c.mu.Lock()
 	defer c.unlockAndNotify()
 	b.bodyClosed, b.body = true, nil
-	c.consumedLocked(&b.stream, b.recv.unread)
+	b.consumedLocked(b.recv.unread)
 	return nil
 }

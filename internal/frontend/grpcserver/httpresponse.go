@@ -74,8 +74,6 @@ func (w *responseWriter) FlushError() error {
 	if w.status == 0 {
 		w.status = http.StatusOK
 	}
-	// Stop counting this handler, or enough open watches would block all later requests on the connection forever.
-	w.call.stopCounting()
 	return w.flush(nil, false)
 }
 
@@ -103,7 +101,7 @@ func (h *httpCall) setDeadline(which *instant, at time.Time) {
 	if h.readDeadline > 0 && h.writeDeadline > 0 {
 		h.timer.deadline = min(h.readDeadline, h.writeDeadline)
 	}
-	c.setTimerLocked(&h.stream)
+	h.setTimerLocked()
 }
 
 // detect sets Content-Type from the beginning of the body, unless that header is already set.
@@ -143,17 +141,17 @@ func (w *responseWriter) flush(p []byte, last bool) error {
 		if block != nil {
 			s.response.headersSent, w.sent = true, true
 			s.response.headersOnly = last && len(part) == 0 && len(p) == 0 && len(w.trailerNames()) == 0
-			c.writeHeadersLocked(s, append(c.mu.headers.begin(), block...), s.response.headersOnly)
+			s.writeHeadersLocked(append(c.mu.headers.begin(), block...), s.response.headersOnly)
 			block = nil
 		}
 		if len(part) > 0 {
-			c.writeBodyLocked(s, part)
+			s.writeBodyLocked(part)
 		}
 		w.buf = w.buf[:0]
 		if last && len(p) == 0 {
 			last = false
 			s.response.trailer = w.trailers()
-			c.endResponseLocked(s, nil)
+			s.endResponseLocked(nil)
 		}
 		c.wakeLocked()
 		c.unlockAndNotify()

@@ -8,6 +8,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+
+	"keelson/internal/base/memory"
 )
 
 // StreamHandler receives the events of a Stream. Its methods are called one at a time and must not
@@ -52,7 +54,7 @@ func (s *Stream) start() {
 		c.mu.Lock()
 		s.ended, s.doneCalled = true, true
 		s.inHandler = false
-		c.endResponseLocked(&s.stream, statusOf(err))
+		s.endResponseLocked(statusOf(err))
 		c.unlockAndNotify()
 		return
 	}
@@ -156,13 +158,12 @@ func (s *Stream) SendHeader(md metadata.MD) error {
 		return errHeadersSent
 	}
 	s.response.header = metadata.Join(s.response.header, md)
-	c.sendHeadersLocked(&s.stream)
+	s.sendHeadersLocked()
 	c.wakeLocked()
 	return nil
 }
 
-// Send queues a copy of a message and wakes the connection. The handler should limit the queue; see
-// Queued. The stream is reset if its client is not reading and the connection has far too much queued.
+// Send queues a copy of a message and wakes the connection. The handler must limit the queue; see Queued.
 func (s *Stream) Send(b []byte) error { return s.sendMessage(nil, b) }
 
 func (s *Stream) sendMessage(r *Replies, b []byte) error {
@@ -172,19 +173,13 @@ func (s *Stream) sendMessage(r *Replies, b []byte) error {
 	if !s.maySendLocked() {
 		return errStreamClosed
 	}
-	c.sendLocked(&s.stream, b, nil)
+	s.sendLocked(b, nil)
 	c.wakeOrGatherLocked(r)
 	return nil
 }
 
-// maySendLocked reports whether the stream accepts another message. It resets a stream that exceeds the
-// limits.
-func (s *Stream) maySendLocked() bool {
-	if s.queuedBytes() > 0 && s.conn.queuedExcessiveLocked() {
-		s.conn.resetLocked(&s.stream, http2.ErrCodeInternal, errCanceled)
-	}
-	return !s.state.closed && !s.response.ended
-}
+// maySendLocked reports whether the stream accepts another message.
+func (s *Stream) maySendLocked() bool { return !s.state.closed && !s.response.ended }
 
 // Reset ends the stream at once and drops its queued messages. The code is INTERNAL_ERROR, after
 // which clientv3 opens another stream.
@@ -192,7 +187,7 @@ func (s *Stream) Reset() {
 	c := s.conn
 	c.mu.Lock()
 	defer c.unlockAndNotify()
-	c.resetLocked(&s.stream, http2.ErrCodeInternal, errCanceled)
+	s.resetLocked(http2.ErrCodeInternal, errCanceled)
 }
 
 // Throttle stops or resumes granting flow-control window to the client. A handler with a backlog uses
@@ -202,7 +197,7 @@ func (s *Stream) Throttle(on bool) {
 	c.mu.Lock()
 	defer c.unlockAndNotify()
 	s.recv.throttled = on
-	c.updateWindowLocked(&s.stream, s.recv.missing)
+	s.updateWindowLocked(s.recv.missing)
 }
 
 // Queued returns how many bytes are waiting for flow control or compression. A handler that sends an
@@ -213,17 +208,20 @@ func (s *Stream) Queued() int {
 	return s.queuedBytes()
 }
 
-// IsBacklogged reports whether a large amount of the connection's output is waiting for the client. If so,
-// a handler should queue one message at a time.
-func (s *Stream) IsBacklogged() bool {
+// KeepWindow exempts the stream from the small window of a connection that is short of memory. It is for
+// small, urgent messages that the handler does not keep.
+func (s *Stream) KeepWindow() {
 	c := s.conn
-	threshold := c.srv.cfg.Limits.MaxQueuedBytes / 8
-	if c.srv.budget.queued.Load() <= int64(threshold) {
-		return false
-	}
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.mu.out.send.queued > threshold
+	defer c.unlockAndNotify()
+	s.recv.keepWindow = true
+	s.updateWindowLocked(s.recv.missing)
+}
+
+// IsBacklogged reports whether the connection has much output waiting for the client, or is short of memory. If so,
+// a handler should queue one message at a time. It takes no lock unless memory is short.
+func (s *Stream) IsBacklogged() bool {
+	return s.conn.backlogged.Load() || s.conn.memory.Pressure() != memory.None
 }
 
 // OnDrain arranges for f to be called once, when Queued is at most limit. The function may run on any
@@ -237,7 +235,7 @@ func (s *Stream) OnDrain(limit int, f func()) {
 		return
 	}
 	s.waiting.drainLimit, s.waiting.onDrain = limit, f
-	c.notifyDrainedLocked(&s.stream)
+	s.notifyDrainedLocked()
 }
 
 // Finish ends the stream with the status of err, after the queued messages. If a large part of a shared
@@ -248,9 +246,9 @@ func (s *Stream) finish(r *Replies, err error) {
 	c := s.conn
 	c.mu.Lock()
 	if u := s.send.uncompressed; s.send.shared > sendAheadBytes || u != nil && u.bypassBytes > sendAheadBytes {
-		c.resetLocked(&s.stream, http2.ErrCodeInternal, errCanceled)
+		s.resetLocked(http2.ErrCodeInternal, errCanceled)
 	}
-	c.endResponseLocked(&s.stream, statusOf(err))
+	s.endResponseLocked(statusOf(err))
 	c.wakeOrGatherLocked(r)
 	c.unlockAndNotify()
 	s.closed(nil)

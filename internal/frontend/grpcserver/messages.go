@@ -24,6 +24,13 @@ func (p *partialMessage) len() int {
 	return len(*p.buf)
 }
 
+func (p *partialMessage) capacity() int {
+	if p.buf == nil {
+		return 0
+	}
+	return cap(*p.buf)
+}
+
 // add appends to the message. The buffer grows with what has arrived, not with the announced
 // length.
 func (p *partialMessage) add(b []byte) {
@@ -34,7 +41,11 @@ func (p *partialMessage) add(b []byte) {
 		p.buf = bufpool.Pool.Get(max(first, len(b)))
 		*p.buf = (*p.buf)[:0]
 	case len(*old)+len(b) > cap(*old):
-		p.buf = bufpool.Pool.Get(max(2*len(*old), len(*old)+len(b)))
+		size := max(2*len(*old), len(*old)+len(b))
+		if p.need > 0 {
+			size = min(size, p.need)
+		}
+		p.buf = bufpool.Pool.Get(size)
 		*p.buf = append((*p.buf)[:0], *old...)
 		bufpool.Pool.Put(old)
 	}
@@ -110,6 +121,11 @@ func (s *stream) collectMessage(b []byte) (rest []byte, st *status.Status) {
 	m := *whole.buf
 	st = s.deliverMessage(m[0], m[prefixBytes:])
 	s.releaseBuffer(whole.buf)
+	if _, ok := s.receiver.(*Call); !ok { // a Call keeps its reservation until it starts
+		s.conn.mu.Lock()
+		s.releaseLongLocked()
+		s.conn.mu.Unlock()
+	}
 	return b, st
 }
 

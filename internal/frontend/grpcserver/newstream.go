@@ -7,13 +7,16 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/status"
+
+	"keelson/internal/base/memory"
 )
 
 // newStream opens a stream for a request whose headers have arrived, or rejects it.
 func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 	cfg := &c.srv.cfg
+	c.identify(h)
 	c.mu.Lock()
-	open, headersFull := len(c.mu.streams.open), h.openStreams == 0 && c.headerBytesFullLocked()
+	open, pressure := len(c.mu.streams.open), c.pressureLocked()
 	closing := c.mu.closed || c.mu.drain.closing || c.mu.drain.finalSent && id > c.mu.drain.last
 	c.mu.Unlock()
 	http := !h.grpc && cfg.HTTP != nil
@@ -26,19 +29,10 @@ func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 		return c.rejectStream(id, http2.ErrCodeFrameSize)
 	case h.rejection != nil && !http:
 		return c.respondHeadersOnly(id, h.subtype, h.rejection, endStream)
-	case open >= cfg.Limits.MaxStreams:
+	case open >= cfg.Limits.MaxStreams || pressure == memory.Full:
 		return c.rejectStream(id, http2.ErrCodeRefusedStream)
 	case h.contentLength > 0 && endStream:
 		return c.rejectStream(id, http2.ErrCodeProtocol)
-	case headersFull && http:
-		return c.rejectStream(id, http2.ErrCodeEnhanceYourCalm)
-	case headersFull:
-		return c.respondHeadersOnly(
-			id,
-			h.subtype,
-			&rejection{200, status.New(codes.ResourceExhausted, "too many open streams with headers of their own")},
-			endStream,
-		)
 	case http:
 		return c.openHTTP(id, h, endStream)
 	case h.hasTimeout && h.timeout <= 0:
@@ -76,7 +70,7 @@ func (s *Server) streamFor(t *target) *stream {
 	switch {
 	case t.single:
 		call := s.newCall()
-		call.receiver = call
+		call.receiver, call.state.pending = call, true
 		return &call.stream
 	case t.open != nil:
 		inline := newInlineStream()

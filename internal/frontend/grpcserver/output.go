@@ -1,6 +1,10 @@
 package grpcserver
 
-import "sync"
+import (
+	"sync"
+
+	"keelson/internal/base/memory"
+)
 
 // output holds what a connection sends next. It is guarded by conn.mu.
 //
@@ -20,6 +24,10 @@ type output struct {
 	batch   bool      // the reader is handling frames and will flush afterward
 	failed  bool      // a write has failed
 	written sync.Cond // the reader waits here until bytes are written
+
+	inWrite  int // length of the buffer that a blocking write is sending
+	charged  int // see chargeOutputLocked
+	progress progress
 
 	send   connSend
 	chunks chunkQueue
@@ -67,10 +75,23 @@ func (o *output) release(s *Server) {
 	}
 }
 
+// hasReady reports whether a stream has data and window, and waits only for the connection.
+func (o *output) hasReady() bool { return o.send.ready.first != nil || o.chunks.ready.first != nil }
+
+// mayWriteDirectLocked reports whether n bytes may go straight into the output. While memory is short, they wait
+// in their stream's queue instead, where the handler sees them and a reset frees them.
+func (c *conn) mayWriteDirectLocked(n int) bool {
+	n += len(c.mu.out.bytes)
+	return n <= smallOutputBytes || n <= directBytes && c.memory.Pressure() == memory.None
+}
+
 // wakeLocked ensures that the output will be written. If the reader is in a batch, the reader flushes
 // afterward. If a goroutine is already writing, that goroutine continues. Otherwise the writer goroutine is woken.
 func (c *conn) wakeLocked() {
 	o := &c.mu.out
+	if o.writing { // the write may be blocked, and then the output grows
+		c.chargeOutputLocked()
+	}
 	if o.woken || o.writing || o.batch && len(o.bytes) < fillBytes {
 		return
 	}

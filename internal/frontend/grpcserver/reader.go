@@ -40,9 +40,9 @@ type reader struct {
 	resets, cancels, controls bucket
 	pause                     time.Duration // accumulated delay for cancellations beyond the limit
 
-	requests bool    // the current read contained requests
-	deferred []*Call // calls waiting to be started
-	woken    int     // handlers that the current read started or canceled; see yieldToHandlers
+	requests bool // the current read contained requests
+	charged  int  // see chargeBuffers
+	woken    int  // handlers that the current read started or canceled; see yieldToHandlers
 }
 
 // readBuffer holds data read from the socket. The range bytes[start:end] has not been handled yet.
@@ -90,6 +90,7 @@ func (c *conn) readLoop() {
 			}
 			c.handleRead(0)
 			c.shrink()
+			r.chargeBuffers(c.memory)
 		default:
 			return // io.EOF is the normal end
 		}
@@ -112,11 +113,11 @@ func (c *conn) handleRead(n int) {
 	r.woken = 0
 	c.mu.Lock()
 	c.mu.out.batch = true
+	c.mu.input.bytes += int64(n)
 	c.mu.Unlock()
 	if err := c.handleFrames(); err != nil {
 		r.discarding = true
 		r.buffer.start, r.buffer.end = 0, 0
-		r.deferred = nil
 		c.fail(err)
 	} else {
 		c.startDeferredCalls()
@@ -133,6 +134,7 @@ func (c *conn) handleRead(n int) {
 		c.scheduleShrinkLocked()
 		c.unlockAndNotify()
 	}
+	r.chargeBuffers(c.memory)
 	c.awaitWritten()
 }
 

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc"
 
 	"keelson/internal/base/bufpool"
+	"keelson/internal/base/memory"
 )
 
 // registration is the handler of a method from RegisterService. Either unary or stream is set.
@@ -58,10 +59,12 @@ func (r *registeredStream) start() {
 	ss := &serverStream{s: &r.stream, srv: c.srv, in: r}
 	ss.ctx = grpc.NewContextWithServerTransportStream(r.stream.context(), transportStream{&r.stream})
 	c.reader.woken++
+	c.memory.Add(memory.Requests, handlerBytes)
 	c.srv.spawn(func() {
+		defer c.memory.Add(memory.Requests, -handlerBytes)
 		st := statusOf(ss.run(r.headers.target.registered))
 		c.mu.Lock()
-		c.endResponseLocked(&r.stream, st)
+		r.endResponseLocked(st)
 		r.endLocked(io.EOF)
 		c.wakeLocked()
 		c.unlockAndNotify()

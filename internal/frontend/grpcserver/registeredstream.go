@@ -92,7 +92,7 @@ func (r *registeredStream) receive() (mem.Buffer, error) {
 			msg := r.messages[0]
 			r.messages[0] = nil
 			r.messages = r.messages[1:]
-			c.consumedLocked(&r.stream, prefixBytes+msg.Len())
+			r.consumedLocked(prefixBytes + msg.Len())
 			c.unlockAndNotify()
 			return msg, nil
 		}

@@ -28,7 +28,7 @@ func (r *Replies) Send(s *Stream, b []byte) error { return s.sendMessage(r, b) }
 
 // SendShared queues a message that other streams send too, without copying it. The content reader is read as flow
 // control allows, with the connection's lock held. It must yield exactly size bytes, and must neither block
-// nor fail. These bytes count toward Stream.Queued but not toward Limits, so their owner has to limit them.
+// nor fail. These bytes count toward Stream.Queued but are not charged, so their owner has to charge them.
 func (r *Replies) SendShared(s *Stream, size int, content io.Reader) error {
 	c := s.conn
 	c.mu.Lock()
@@ -36,7 +36,7 @@ func (r *Replies) SendShared(s *Stream, size int, content io.Reader) error {
 	if !s.maySendLocked() {
 		return errStreamClosed
 	}
-	c.sendSharedLocked(&s.stream, size, content)
+	s.sendSharedLocked(size, content)
 	c.wakeOrGatherLocked(r)
 	return nil
 }

@@ -39,7 +39,8 @@ func (c *conn) respondHeadersOnly(id uint32, subtype string, r *rejection, endSt
 }
 
 // sendHeadersLocked sends the Response-Headers, once.
-func (c *conn) sendHeadersLocked(s *stream) {
+func (s *stream) sendHeadersLocked() {
+	c := s.conn
 	if s.response.headersSent {
 		return
 	}
@@ -49,14 +50,15 @@ func (c *conn) sendHeadersLocked(s *stream) {
 		b = appendField(b, "grpc-encoding", s.compressor.Name())
 	}
 	b = appendMetadata(b, s.response.header, "")
-	c.writeHeadersLocked(s, b, false)
+	s.writeHeadersLocked(b, false)
 }
 
 // writeMessageLocked puts a message into the output, or into the send queue if flow control
 // requires it. The flag argument is gRPC's Compressed-Flag. The other arguments are as for sendLocked.
-func (c *conn) writeMessageLocked(s *stream, flag byte, data []byte, buf mem.Buffer) {
+func (s *stream) writeMessageLocked(flag byte, data []byte, buf mem.Buffer) {
+	c := s.conn
 	o := &c.mu.out
-	c.sendHeadersLocked(s)
+	s.sendHeadersLocked()
 	if s.state.closed {
 		if buf != nil {
 			buf.Free()
@@ -64,7 +66,7 @@ func (c *conn) writeMessageLocked(s *stream, flag byte, data []byte, buf mem.Buf
 		return
 	}
 	total := prefixBytes + len(data)
-	if s.send.bytes == 0 && total <= o.send.available(s) && len(o.bytes)+total <= directBytes {
+	if s.send.bytes == 0 && total <= o.send.available(s) && c.mayWriteDirectLocked(total) {
 		o.send.consume(s, total)
 		c.mu.keepalive.dataSent = true
 		o.bytes = appendWhole(o.begin(c.srv), s.id, flag, data)
@@ -84,15 +86,16 @@ func (c *conn) writeMessageLocked(s *stream, flag byte, data []byte, buf mem.Buf
 		}
 		g.data = append([]byte(nil), data...)
 	}
-	c.queueLocked(s, g)
+	s.queueLocked(g)
 }
 
 // writeBodyLocked is like writeMessageLocked, but for part of an HTTP body. It copies data.
-func (c *conn) writeBodyLocked(s *stream, data []byte) {
+func (s *stream) writeBodyLocked(data []byte) {
+	c := s.conn
 	o := &c.mu.out
 	n := len(data)
-	if s.send.bytes > 0 || n > o.send.available(s) || len(o.bytes)+n > directBytes {
-		c.queueLocked(s, segment{data: append([]byte(nil), data...)})
+	if s.send.bytes > 0 || n > o.send.available(s) || !c.mayWriteDirectLocked(n) {
+		s.queueLocked(segment{data: append([]byte(nil), data...)})
 		return
 	}
 	o.send.consume(s, n)
@@ -121,21 +124,22 @@ func appendWhole(out []byte, id uint32, flag byte, data []byte) []byte {
 }
 
 // endResponseLocked ends the response with the given status, after any queued data. A nil status means OK.
-func (c *conn) endResponseLocked(s *stream, st *status.Status) {
+func (s *stream) endResponseLocked(st *status.Status) {
 	if s.response.ended || s.state.closed {
 		return
 	}
 	s.response.ended, s.response.status = true, st
 	if s.send.bytes == 0 && s.send.uncompressed == nil {
-		c.completeResponseLocked(s, s.response.headersOnly)
+		s.completeResponseLocked(s.response.headersOnly)
 	}
 }
 
 // completeResponseLocked closes a stream whose data has been sent. It first writes the trailers, unless
 // the written argument is true, which means that the last frame already had END_STREAM.
-func (c *conn) completeResponseLocked(s *stream, written bool) {
+func (s *stream) completeResponseLocked(written bool) {
+	c := s.conn
 	if !written {
-		c.writeTrailersLocked(s)
+		s.writeTrailersLocked()
 	}
 	if s.state.closed {
 		return
@@ -144,22 +148,23 @@ func (c *conn) completeResponseLocked(s *stream, written bool) {
 		c.mu.out.bytes = appendReset(c.mu.out.begin(c.srv), s.id, http2.ErrCodeNo)
 	}
 	if s.ctx != nil {
-		c.notifyClosedLocked(s, nil)
+		s.notifyClosedLocked(nil)
 	}
-	c.removeLocked(s)
+	s.removeLocked()
 }
 
-func (c *conn) writeTrailersLocked(s *stream) {
+func (s *stream) writeTrailersLocked() {
+	c := s.conn
 	if s.response.http {
 		if len(s.response.trailer) > 0 {
-			c.writeHeadersLocked(s, appendFields(c.mu.headers.begin(), s.response.trailer), true)
+			s.writeHeadersLocked(appendFields(c.mu.headers.begin(), s.response.trailer), true)
 			return
 		}
 		c.mu.out.bytes = appendFrameHeader(c.mu.out.begin(c.srv), 0, http2.FrameData, http2.FlagDataEndStream, s.id)
 		return
 	}
 	if len(s.response.header) > 0 {
-		c.sendHeadersLocked(s)
+		s.sendHeadersLocked()
 		if s.state.closed {
 			return
 		}
@@ -177,19 +182,20 @@ func (c *conn) writeTrailersLocked(s *stream) {
 		}
 		b = appendMetadata(b, s.response.trailer, without)
 	}
-	c.writeHeadersLocked(s, b, true)
+	s.writeHeadersLocked(b, true)
 }
 
 // writeHeadersLocked writes a header block. It resets the stream if the block is longer than the
 // client accepts.
-func (c *conn) writeHeadersLocked(s *stream, block []byte, end bool) {
+func (s *stream) writeHeadersLocked(block []byte, end bool) {
+	c := s.conn
 	c.mu.headers.scratch = block[:0]
 	if n := c.mu.headers.maxListBytes; n > 0 && len(block) > int(n) {
 		// The client counts 32 additional bytes per field, but this rough check is enough because grpc-go's
 		// client has a limit of 16 MiB. The block is not sent, so the client's dynamic table will lack its
 		// entries and can no longer be used.
 		c.mu.headers.disable()
-		c.resetLocked(s, http2.ErrCodeInternal, errCanceled)
+		s.resetLocked(http2.ErrCodeInternal, errCanceled)
 		return
 	}
 	c.mu.keepalive.dataSent = true

@@ -20,13 +20,13 @@ import (
 // message has one chunk at a time and a connection has only a few, so the memory for large responses
 // does not depend on their number or length.
 //
-// A short response is read in full and queued like any other message. Its bytes are counted toward the
-// limits before it is read. If the limits do not allow that, the short response is sent in chunks too.
+// A short response is read in full and queued like any other message. Its bytes are charged
+// before it is read. If there is no memory for them, the short response is sent in chunks too.
 //
 // The Source may hold resources, so a client that grants no window must not keep the Source open for long.
 // After slowAfter without window, a short remainder of the message is read as a whole and queued like
-// any message if the limits allow it, and the Source is closed. A stream with a longer remainder is
-// reset after stalledAfter, but only under pressure (Config.UnderPressure).
+// any message if there is memory for it, and the Source is closed. A stream with a longer remainder is
+// reset after stalledAfter, but only if it may keep obsolete files on disk (Config.SourcesPinFiles).
 const (
 	// shortBytes is the longest response that is read as a whole at once.
 	shortBytes = 128 << 10
@@ -58,8 +58,8 @@ type PacedSource interface {
 //
 // If ReplyFrom returns an error, the error came from src and nothing was sent, so the call still needs a
 // response. If src fails later, or ends early, ReplyFrom resets the stream with INTERNAL_ERROR, because the
-// client already knows the length of the message. Under pressure, if a client grants less than a chunk of window
-// in a minute, its stream is reset with ENHANCE_YOUR_CALM, which the client sees as RESOURCE_EXHAUSTED.
+// client already knows the length of the message. While sources pin files, if a client grants less than a chunk of
+// window in a minute, its stream is reset with ENHANCE_YOUR_CALM, which the client sees as RESOURCE_EXHAUSTED.
 func (c *Call) ReplyFrom(size int, src Source, onStart func()) error {
 	sent, err := c.sendFrom(size, src, onStart, func() { c.respondLocked(nil) })
 	switch {
@@ -73,7 +73,7 @@ func (c *Call) ReplyFrom(size int, src Source, onStart func()) error {
 	cn := c.conn
 	cn.mu.Lock()
 	if !errors.Is(err, errStreamClosed) {
-		cn.resetLocked(&c.stream, http2.ErrCodeInternal, errCanceled)
+		c.resetLocked(http2.ErrCodeInternal, errCanceled)
 	}
 	c.respondLocked(nil)
 	cn.unlockAndNotify()
@@ -94,7 +94,7 @@ func (ss *serverStream) SendFrom(size int, src Source) error {
 	}
 	c := s.conn
 	c.mu.Lock()
-	c.resetLocked(s, http2.ErrCodeInternal, errCanceled)
+	s.resetLocked(http2.ErrCodeInternal, errCanceled)
 	c.unlockAndNotify()
 	return err
 }
@@ -153,16 +153,12 @@ func (s *stream) sendFrom(size int, src Source, onStart, end func()) (sent bool,
 	return true, nil
 }
 
-// reserve counts n bytes of a response as queued if the limits allow it.
+// reserve counts n bytes of a response as queued if there is memory for them.
 func (s *stream) reserve(n int) bool {
 	c := s.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if s.state.closed || !c.mayQueueLocked(n) {
-		return false
-	}
-	c.addQueuedLocked(n)
-	return true
+	return !s.state.closed && c.tryQueueLocked(n)
 }
 
 func (m *sourceSender) endTurn() {
@@ -202,7 +198,7 @@ func (m *sourceSender) grantInTurn() (int, grantResult) {
 		returned = true
 		c := m.s.conn
 		c.mu.Lock()
-		c.returnWindowLocked(m.s, n)
+		m.s.returnWindowLocked(n)
 		c.unlockAndNotify()
 	})
 	if returned {
@@ -218,9 +214,9 @@ func (m *sourceSender) grant() (n int, st grantResult) {
 	c.mu.Lock()
 	defer c.unlockAndNotify()
 	if !s.state.closed {
-		c.sendHeadersLocked(s)
+		s.sendHeadersLocked()
 	}
-	if !c.tryGrantLocked(s, min(m.left, chunkBytes)) {
+	if !s.tryGrantLocked(min(m.left, chunkBytes)) {
 		if m.turnDone != nil {
 			c.unlockAndNotify()
 			m.endTurn()
@@ -233,12 +229,11 @@ func (m *sourceSender) grant() (n int, st grantResult) {
 	n, s.chunks.granted, s.chunks.wanted = s.chunks.granted, 0, 0
 	switch {
 	case s.state.closed:
-		c.returnWindowLocked(s, n)
+		s.returnWindowLocked(n)
 		return 0, grantClosed
 	case n == 0:
 		s.leaveList()
-		c.markReadyLocked(s) // it may have queued data
-		c.addQueuedLocked(m.left)
+		s.markReadyLocked() // it may have queued data
 		return 0, grantStalled
 	}
 	m.granted += n
@@ -249,19 +244,20 @@ func (m *sourceSender) grant() (n int, st grantResult) {
 }
 
 // awaitWindowUnlocking waits until the stream has window or is closed. It also returns if the
-// client is slow and the remainder of the message is short. The stream is reset at resetAt.
+// client is slow and the remainder of the message is short, after counting the remainder as queued.
+// The stream is reset at resetAt.
 func (m *sourceSender) awaitWindowUnlocking(resetAt instant) {
 	s := m.s
 	c := s.conn
 	if !s.state.closed {
-		c.requestWindowLocked(s, min(m.left, chunkBytes))
+		s.requestWindowLocked(min(m.left, chunkBytes))
 	}
 	for s.chunks.granted == 0 && !s.state.closed {
 		if s.timer.stalled {
-			if m.left <= restBytes && c.mayQueueLocked(m.left) {
+			if m.left <= restBytes && c.tryQueueLocked(m.left) {
 				return
 			}
-			c.setStallTimerLocked(s, resetAt, true)
+			s.setStallTimerLocked(resetAt, true)
 		}
 		s.waiting.sender = make(chan struct{})
 		wait := s.waiting.sender
@@ -272,10 +268,11 @@ func (m *sourceSender) awaitWindowUnlocking(resetAt instant) {
 }
 
 // requestWindowLocked queues a stream that waits for window.
-func (c *conn) requestWindowLocked(s *stream, want int) {
+func (s *stream) requestWindowLocked(want int) {
+	c := s.conn
 	s.chunks.wanted = want
-	c.setStallTimerLocked(s, c.srv.time.now()+slowAfter, false)
-	c.markReadyLocked(s)
+	s.setStallTimerLocked(c.srv.time.now()+slowAfter, false)
+	s.markReadyLocked()
 	if s.send.list != nil || len(c.mu.out.bytes) > 0 { // the output may hold the stream's response headers
 		c.wakeLocked()
 	}
@@ -283,18 +280,23 @@ func (c *conn) requestWindowLocked(s *stream, want int) {
 
 // setStallTimerLocked sets the time at which a stream has waited too long for window. If the resets argument is
 // true, the stream is reset at that time. Otherwise the goroutine that sends the message is woken.
-func (c *conn) setStallTimerLocked(s *stream, at instant, resets bool) {
+func (s *stream) setStallTimerLocked(at instant, resets bool) {
 	s.timer.stalled, s.timer.stallAt, s.timer.stallResets = false, at, resets
-	c.setTimerLocked(s)
+	s.setTimerLocked()
 }
 
 // sendChunk reads n bytes and sends them.
 func (m *sourceSender) sendChunk(n int, onStart, end func()) error {
 	c := m.s.conn
 	var frames []byte
-	if n <= maxFrameBytes { // very many streams may have little window each
+	switch {
+	case n <= maxFrameBytes: // very many streams may have little window each
 		frames = make([]byte, 0, frameHeaderBytes+n)
-	} else {
+	case n < chunkBytes/2: // only the window is charged, so the buffer must not be much larger
+		buf := bufpool.Pool.Get(n + (n/maxFrameBytes+1)*frameHeaderBytes)
+		defer bufpool.Pool.Put(buf)
+		frames = (*buf)[:0]
+	default:
 		buf := c.srv.getChunk()
 		defer c.srv.putChunk(buf)
 		frames = (*buf)[:0]
@@ -303,7 +305,7 @@ func (m *sourceSender) sendChunk(n int, onStart, end func()) error {
 	m.endTurn()
 	if err != nil {
 		c.mu.Lock()
-		c.returnWindowLocked(m.s, n)
+		m.s.returnWindowLocked(n)
 		c.unlockAndNotify()
 		return err
 	}
@@ -370,9 +372,9 @@ func (m *sourceSender) sendRest(onStart, end func()) error {
 		return err
 	}
 	if len(m.prefix) == prefixBytes {
-		c.writeMessageLocked(s, 0, *data, buf)
+		s.writeMessageLocked(0, *data, buf)
 	} else {
-		c.queueLocked(s, segment{prefix: m.prefixBuf, prefixLeft: len(m.prefix), data: *data, buf: buf})
+		s.queueLocked(segment{prefix: m.prefixBuf, prefixLeft: len(m.prefix), data: *data, buf: buf})
 	}
 	if end != nil {
 		end()
@@ -390,7 +392,7 @@ func (c *conn) writeChunk(p *chunk, end func()) bool {
 	s, o := p.stream, &c.mu.out
 	switch {
 	case s.state.closed || o.failed:
-		c.returnWindowLocked(s, p.window)
+		s.returnWindowLocked(p.window)
 		return false
 	case o.send.windowOf(s) < 0:
 		c.requeueChunkLocked(p)
@@ -442,12 +444,12 @@ func (c *conn) awaitWriterUnlocking(p *chunk, end func()) bool {
 // requeueChunkLocked moves a chunk to its stream's send queue. It is used when SETTINGS has reduced the
 // window, so that the chunk must not be sent yet.
 func (c *conn) requeueChunkLocked(p *chunk) {
-	c.returnWindowLocked(p.stream, p.window)
+	p.stream.returnWindowLocked(p.window)
 	data := make([]byte, 0, p.window)
 	for rest := p.frames; len(rest) > 0; {
 		n := frameHeaderBytes + parseFrameHeader(rest).length
 		data = append(data, rest[frameHeaderBytes:n]...)
 		rest = rest[n:]
 	}
-	c.queueLocked(p.stream, segment{data: data})
+	p.stream.queueLocked(segment{data: data})
 }

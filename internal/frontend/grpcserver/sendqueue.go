@@ -6,6 +6,8 @@ import (
 
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/mem"
+
+	"keelson/internal/base/memory"
 )
 
 // sendQueue holds a stream's data that is waiting for flow control. It is guarded by conn.mu.
@@ -57,12 +59,13 @@ func putPrefix(p []byte, flag byte, length int) {
 }
 
 // queueLocked appends a segment to the send queue.
-func (c *conn) queueLocked(s *stream, g segment) {
+func (s *stream) queueLocked(g segment) {
+	c := s.conn
 	s.send.segments = append(s.send.segments, g)
 	s.send.bytes += g.len()
 	s.send.shared += g.sharedLen()
 	c.addQueuedLocked(g.len() - g.sharedLen())
-	c.markReadyLocked(s)
+	s.markReadyLocked()
 }
 
 // lastWithCapacity returns the last segment if n bytes may be appended to it, else nil. A segment of its
@@ -141,7 +144,8 @@ type uncompressedQueue struct {
 
 // dropUncompressedLocked drops the uncompressed messages of a closed stream. Its compressor removes
 // the queue.
-func (c *conn) dropUncompressedLocked(s *stream) {
+func (s *stream) dropUncompressedLocked() {
+	c := s.conn
 	u := s.send.uncompressed
 	if u == nil {
 		return
@@ -179,10 +183,14 @@ func (w *sendWaiters) wakeSender() {
 }
 
 // notifyDrainedLocked wakes the waiters if the send queue is short enough.
-func (c *conn) notifyDrainedLocked(s *stream) {
+func (s *stream) notifyDrainedLocked() {
+	c := s.conn
 	if s.waiting.onDrain != nil && s.queuedBytes() <= s.waiting.drainLimit {
 		c.mu.notify.calls = append(c.mu.notify.calls, s.waiting.onDrain)
 		s.waiting.onDrain = nil
+	}
+	if s.queuedBytes() == 0 {
+		s.progress.since = 0
 	}
 	if s.queuedBytes() <= sendAheadBytes {
 		s.waiting.wakeSender()
@@ -195,7 +203,7 @@ const sendAheadBytes = 64 << 10
 // awaitQueueSpace blocks until the stream's queue is short enough to accept more data.
 func (s *stream) awaitQueueSpace() error {
 	return s.awaitQueue(func() bool {
-		return s.queuedBytes() == 0 || s.queuedBytes() <= sendAheadBytes && !s.conn.srv.budget.full(&s.conn.srv.cfg.Limits)
+		return s.queuedBytes() == 0 || s.queuedBytes() <= sendAheadBytes && s.conn.memory.Pressure() == memory.None
 	})
 }
 

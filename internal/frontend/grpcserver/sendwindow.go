@@ -22,6 +22,7 @@ func (w *connSend) available(s *stream) int { return min(w.windowOf(s), w.window
 func (w *connSend) consume(s *stream, n int) {
 	s.send.windowDelta -= n
 	w.window -= n
+	s.progress.bytes += int64(n)
 }
 
 // setInitialWindowLocked applies SETTINGS_INITIAL_WINDOW_SIZE. Its cost depends on the number of
@@ -31,13 +32,14 @@ func (c *conn) setInitialWindowLocked(window int) {
 	o.send.initialWindow = window
 	for s := o.send.blocked.top(); s != nil && o.send.windowOf(s) > 0; s = o.send.blocked.top() {
 		o.send.blocked.remove(s)
-		c.markReadyLocked(s)
+		s.markReadyLocked()
 	}
 }
 
 // markReadyLocked puts a stream that has something to send into the ready list. If the stream has no window,
 // it goes into the blocked heap instead.
-func (c *conn) markReadyLocked(s *stream) {
+func (s *stream) markReadyLocked() {
+	c := s.conn
 	o := &c.mu.out
 	switch {
 	case s.send.bytes == 0 && s.chunks.wanted == 0 || s.send.list != nil || o.send.blocked.has(s) || s.state.closed:

@@ -6,6 +6,7 @@ import (
 	"net"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -19,7 +20,7 @@ type Server struct {
 	methods      methods
 	time         *timers
 	workers      workers
-	budget       budget
+	inflight     atomic.Int64 // sum of callCounts.bytes beyond guaranteedInflight
 	batchWriters batchWriters
 	// batchEnd is set by OnBatchEnd before the first connection. It may be nil.
 	batchEnd func()
@@ -103,6 +104,9 @@ func (s *Server) accept(l net.Listener, keepAlive bool) error {
 	const firstPause, maxPause = 5 * time.Millisecond, time.Second
 	pause := firstPause
 	for {
+		if err := s.cfg.Memory.AwaitConnection(s.ctx); err != nil {
+			return err
+		}
 		nc, err := l.Accept()
 		if err == nil {
 			pause = firstPause
@@ -148,13 +152,13 @@ func (s *Server) serve(c *conn) {
 
 // open adds a new connection to the list. It returns nil if the Server was stopped.
 func (s *Server) open(nc net.Conn, keepAlive bool) *conn {
-	c := newConn(s, nc)
-	c.mu.keepalive.disabled = !keepAlive
+	c := newConn(s, nc, keepAlive)
 	s.mu.Lock()
 	draining := s.mu.draining
 	if s.mu.stopped || s.ctx.Err() != nil && !draining {
 		s.mu.Unlock()
 		_ = nc.Close() // the client sees the end of the connection
+		c.memory.Close()
 		return nil
 	}
 	c.nextConn = s.mu.conns
@@ -180,6 +184,7 @@ func (s *Server) remove(c *conn) {
 	if c.account != nil {
 		c.account.Close()
 	}
+	c.memory.Close()
 	s.time.remove(c)
 	s.mu.Lock()
 	defer s.mu.Unlock()

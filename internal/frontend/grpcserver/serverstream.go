@@ -97,7 +97,7 @@ func (ss *serverStream) send(buf mem.Buffer) error {
 		buf.Free()
 		return status.FromContextError(ss.ctx.Err()).Err()
 	}
-	c.sendLocked(ss.s, buf.ReadOnlyData(), buf)
+	ss.s.sendLocked(buf.ReadOnlyData(), buf)
 	c.wakeLocked()
 	return nil
 }
@@ -157,7 +157,7 @@ func (t transportStream) SendHeader(md metadata.MD) error {
 		return status.FromContextError(errCanceled).Err()
 	}
 	t.s.response.header = metadata.Join(t.s.response.header, md)
-	c.sendHeadersLocked(t.s)
+	t.s.sendHeadersLocked()
 	c.wakeLocked()
 	return nil
 }

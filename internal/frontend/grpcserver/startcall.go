@@ -3,85 +3,177 @@ package grpcserver
 import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"keelson/internal/base/memory"
 )
 
-// halfClosed starts the call. The call is deferred if too many are in flight, or if too many
-// response bytes wait for the client. No request is lost, but the client can send only what its
-// windows still allow.
+// A request that has arrived is deferred if its connection has too much work in flight (Limits), or if there is no
+// memory for its handler. Deferred requests start in order, on the reader goroutine.
+const (
+	// allowanceBytes is how much a connection may charge for starting calls even under pressure. Each call that ends
+	// gives its part back, so a connection always has a few calls running, and its backlog shrinks.
+	allowanceBytes = 64 << 10
+	// unreadBytes is how much a connection under pressure may have queued and still start calls.
+	unreadBytes = 256 << 10
+	// guaranteedInflight is how much a connection may still have in flight once TotalInflightBytes is reached.
+	// These bytes are left out of the total, so ordinary calls do not touch a shared counter.
+	guaranteedInflight = 64 << 10
+)
+
+// callCounts tracks a connection's unary calls and HTTP requests. It is guarded by conn.mu.
+type callCounts struct {
+	pending   int        // streams whose handler has not started
+	deferred  streamList // the pending streams that are ready to start
+	asleep    bool       // the reader has to be interrupted when the first deferred stream may start
+	inflight  int        // calls that were passed to a handler and have no response yet
+	bytes     int        // total request size of those calls
+	allowance int        // what is left of allowanceBytes
+}
+
+// halfClosed starts or defers the call.
 func (c *Call) halfClosed() *status.Status {
 	if !c.hasMsg {
 		return status.New(codes.Internal, "cardinality violation: received no request message from non-client-streaming RPC")
 	}
 	cn := c.conn
 	cn.mu.Lock()
-	full := len(cn.reader.deferred) > 0 || !cn.mayStartCallLocked()
-	cn.mu.calls.deferred = full
-	cn.mu.Unlock()
-	if full {
-		c.retain()
-		cn.mu.Lock()
-		var exceeded *status.Status
-		if !c.state.closed {
-			cn.setHeldLocked(&c.stream, len(c.msg))
-			if c.compressor != nil { // flow control limits only the compressed bytes
-				exceeded = cn.bufferedFullLocked()
-			}
-		}
+	if c.state.closed {
 		cn.mu.Unlock()
-		if exceeded != nil {
-			return exceeded
-		}
-		cn.reader.deferred = append(cn.reader.deferred, c)
 		return nil
 	}
-	cn.startCall(c)
+	if cn.mu.calls.deferred.first == nil && c.tryStartLocked() {
+		c.runUnlocking()
+		cn.unlockAndNotify()
+		return nil
+	}
+	cn.unlockAndNotify()
+	c.retain()
+	cn.mu.Lock()
+	defer cn.unlockAndNotify()
+	if c.state.closed {
+		return nil
+	}
+	c.setHeldLocked(cap(*c.pooled))
+	if !c.refuseIfFullLocked() {
+		cn.mu.calls.deferred.push(&c.stream)
+	}
 	return nil
 }
 
-// startCall runs the handler of a call.
-func (c *conn) startCall(call *Call) {
-	c.mu.Lock()
-	if call.state.closed {
-		c.mu.Unlock()
-		return
+// tryStartLocked charges for the handler of a pending stream if the handler may start, and reports whether it may.
+func (s *stream) tryStartLocked() bool {
+	c, calls := s.conn, &s.conn.mu.calls
+	if c.inflightFullLocked() {
+		return false
 	}
-	if call.recv.held > 0 { // the call was deferred
-		c.setHeldLocked(&call.stream, 0)
+	if c.unreadFullLocked() {
+		c.throttleLocked()
+		return false
 	}
-	call.refs += 2
-	call.size = len(call.msg)
-	c.mu.calls.inflight++
-	c.addInflightLocked(call.size)
-	c.mu.Unlock()
-	call.headers.target.unary(call)
-	c.mu.Lock()
-	c.releaseCallLocked(call)
-	c.unlockAndNotify()
+	cost := s.handlerCost()
+	if !c.memory.TryGrow(memory.Requests, cost) {
+		c.throttleLocked()
+		if calls.allowance <= 0 {
+			return false
+		}
+		calls.allowance -= cost
+		c.memory.Add(memory.Requests, cost)
+	}
+	s.charged = cost
+	s.state.pending = false
+	calls.pending--
+	return true
 }
 
-// startDeferredCalls starts deferred calls while the limits allow it.
+// handlerCost returns the memory that the handler of a pending stream will hold.
+func (s *stream) handlerCost() int {
+	call, ok := s.receiver.(*Call)
+	if !ok {
+		return handlerBytes + s.headers.listBytes // an http.Request has a copy of the headers
+	}
+	cost := callBytes
+	if s.headers.target.registered != nil {
+		cost = handlerBytes
+	}
+	cost += len(call.msg) // the handler's copy, such as a raft entry
+	if call.pooled != nil {
+		cost += cap(*call.pooled)
+	}
+	return cost
+}
+
+// handlerEndedLocked releases what tryStartLocked has charged.
+func (s *stream) handlerEndedLocked() {
+	c := s.conn
+	c.memory.Add(memory.Requests, -s.charged)
+	c.mu.calls.allowance = min(allowanceBytes, c.mu.calls.allowance+s.charged)
+	s.charged = 0
+}
+
+// runUnlocking runs the handler of a call, after tryStartLocked.
+func (c *Call) runUnlocking() {
+	cn := c.conn
+	c.releaseLongLocked()
+	c.setHeldLocked(0)
+	c.refs += 2
+	c.size = len(c.msg)
+	cn.mu.calls.inflight++
+	cn.addInflightLocked(c.size)
+	cn.unlockAndNotify()
+	c.headers.target.unary(c)
+	cn.mu.Lock()
+	cn.releaseCallLocked(c)
+}
+
+// startDeferredCalls starts deferred streams for as long as they may start.
 func (c *conn) startDeferredCalls() {
-	r := &c.reader
-	if len(r.deferred) == 0 {
-		return
-	}
-	for len(r.deferred) > 0 {
+	calls := &c.mu.calls
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	for calls.deferred.first != nil && calls.deferred.first.tryStartLocked() {
+		s := calls.deferred.first
+		s.leaveList()
+		c.reader.requests = true
+		switch r := s.receiver.(type) {
+		case *Call:
+			r.runUnlocking()
+		case *httpCall:
+			c.reader.woken++
+			c.srv.spawn(r.run)
+		}
+		c.unlockAndNotify()
+		c.reader.yieldToHandlers()
 		c.mu.Lock()
-		mayStart := c.mayStartCallLocked()
-		c.mu.calls.deferred = !mayStart
-		c.mu.Unlock()
-		if !mayStart {
-			return
-		}
-		call := r.deferred[0]
-		r.deferred[0] = nil
-		r.deferred = r.deferred[1:]
-		if len(r.deferred) == 0 {
-			r.deferred = nil
-		}
-		r.requests = true
-		c.startCall(call)
-		r.yieldToHandlers()
 	}
-	c.updateConnWindow()
+	calls.asleep = calls.deferred.first != nil
+}
+
+// resumeCallsLocked interrupts the reader if a deferred stream may start. The reader may be blocked in a read.
+func (c *conn) resumeCallsLocked() {
+	calls := &c.mu.calls
+	if calls.asleep && calls.allowance > 0 && !c.inflightFullLocked() && !c.unreadFullLocked() {
+		calls.asleep = false
+		c.mu.notify.calls = append(c.mu.notify.calls, c.interruptRead)
+	}
+}
+
+// unreadFullLocked reports whether new calls must wait until the client has read its responses.
+func (c *conn) unreadFullLocked() bool {
+	return c.mu.out.send.queued+c.mu.out.charged >= unreadBytes && c.memory.Pressure() != memory.None
+}
+
+// addInflightLocked adjusts the byte count of requests that have no response yet.
+func (c *conn) addInflightLocked(more int) {
+	before := max(0, c.mu.calls.bytes-guaranteedInflight)
+	c.mu.calls.bytes += more
+	if after := max(0, c.mu.calls.bytes-guaranteedInflight); after != before {
+		c.srv.inflight.Add(int64(after - before))
+	}
+}
+
+// inflightFullLocked reports whether new calls must wait until others on this connection have a response.
+func (c *conn) inflightFullLocked() bool {
+	l, n := &c.srv.cfg.Limits, c.mu.calls.bytes
+	return c.mu.calls.inflight >= l.MaxInflight || n >= l.MaxInflightBytes ||
+		n >= guaranteedInflight && c.srv.inflight.Load() >= int64(l.TotalInflightBytes)
 }

@@ -7,6 +7,8 @@ import (
 
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/status"
+
+	"keelson/internal/base/memory"
 )
 
 // stream is one HTTP/2 stream (RFC 9113, section 5). Call, Stream, registered calls and HTTP
@@ -34,12 +36,16 @@ type stream struct {
 	send     sendQueue
 	waiting  sendWaiters
 	chunks   chunkWindow
+	progress progress
+	charged  int // memory for the running handler; see tryStartLocked
 }
 
 // streamState is the stream's state as defined in RFC 9113, section 5.1. The zero value is "open".
 type streamState struct {
 	remoteClosed bool // "half-closed (remote)": the client sends no more frames
 	closed       bool // the stream has left the table, and nothing more is sent
+	pending      bool // the stream is a unary call or an HTTP request whose handler has not started
+	readOnly     bool // see Call.SetReadOnly
 }
 
 // requestData is how much of a request has arrived.
@@ -79,8 +85,6 @@ type streamTable struct {
 	// the client had already ended the stream.
 	recent     [16]closedStream
 	recentNext int
-	// headerBytes is the size of the open streams' header lists. A cached list counts once.
-	headerBytes int
 }
 
 // closedStream is an entry of streamTable.recent. The zero value is empty.
@@ -109,7 +113,6 @@ func (t *streamTable) recentlyClosed(id uint32) closedStream {
 func (c *conn) addStream(s *stream, id uint32, h *requestHeaders, endStream bool) {
 	s.conn, s.id, s.headers = c, id, h
 	s.state.remoteClosed, s.request.opened = endStream, instant(c.lastRead.Load())
-	s.recv.window = c.srv.cfg.Limits.StreamWindowBytes
 	c.reader.requests = true
 	var deadline instant
 	if h.hasTimeout {
@@ -118,15 +121,27 @@ func (c *conn) addStream(s *stream, id uint32, h *requestHeaders, endStream bool
 	}
 	c.mu.Lock()
 	c.mu.streams.open[id] = s
-	h.openStreams++
-	if h.openStreams == 1 {
-		c.addHeaderBytesLocked(h.listBytes)
+	s.recv.window = c.mu.throttle.window
+	if s.state.pending {
+		c.mu.calls.pending++
 	}
+	h.openStreams++
+	c.memory.Add(memory.Requests, s.fixedCost())
+	c.extendStreamLimitLocked()
 	s.timer.deadline = deadline
 	if deadline != 0 {
-		c.setTimerLocked(s)
+		s.setTimerLocked()
 	}
 	c.mu.Unlock()
+}
+
+// fixedCost returns the memory of an open stream. Streams that share a cached header list pay for it once: the first
+// to open is charged, and the last to close gets the refund.
+func (s *stream) fixedCost() int {
+	if s.headers.openStreams == 1 {
+		return streamBytes + s.headers.listBytes
+	}
+	return streamBytes
 }
 
 // context returns the stream's context, creating it on first use.

@@ -15,6 +15,9 @@ func (c *conn) tick(now instant) {
 	k.armed = 0
 	o := &c.mu.out
 	c.expireTimersLocked(now)
+	if at := c.mu.throttle.checkAt; at != 0 && at <= now {
+		c.checkThrottleLocked(now)
+	}
 	lastRead := instant(c.lastRead.Load())
 	if k.pingAt != 0 && lastRead > k.pingAt {
 		k.pingAt = 0
@@ -24,7 +27,7 @@ func (c *conn) tick(now instant) {
 		c.mu.notify.calls = append(c.mu.notify.calls, c.interruptRead)
 	}
 	writeStalled := o.writeAt != 0 && o.writeAt+timeout <= now
-	if writeStalled && !c.mu.closed && !c.srv.underPressure() {
+	if writeStalled && !c.mu.closed && !c.srv.cfg.sourcesPinFiles() {
 		writeStalled = false
 		o.writeAt = now // check again after another timeout
 	}
@@ -43,7 +46,7 @@ func (c *conn) tick(now instant) {
 	}
 	c.unlockAndNotify()
 	if expired {
-		c.closeSocket()
+		c.srv.workers.run(c.closeSocket) // closing a TLS connection writes to it, which may block
 	}
 }
 
@@ -69,7 +72,7 @@ func (c *conn) armNextLocked(lastRead instant) {
 		stream = s.timer.at
 	}
 	var next instant
-	for _, at := range []instant{stalled, ping, shrink, k.handshakeUntil, stream, c.mu.drain.next()} {
+	for _, at := range []instant{stalled, ping, shrink, k.handshakeUntil, stream, c.mu.drain.next(), c.mu.throttle.checkAt} {
 		if at != 0 && (next == 0 || at < next) {
 			next = at
 		}
@@ -89,28 +92,29 @@ func (c *conn) expireTimersLocked(now instant) {
 	for ; s != nil && s.timer.at <= now; s = c.mu.timers.top() {
 		switch {
 		case s.timer.deadline != 0 && s.timer.deadline <= now:
-			c.resetLocked(s, http2.ErrCodeCancel, context.DeadlineExceeded)
+			s.resetLocked(http2.ErrCodeCancel, context.DeadlineExceeded)
 			continue
 		case s.chunks.wanted > 0:
-			c.stalledLocked(s, now)
+			s.stalledLocked(now)
 		default: // the stream has received window in the meantime
 			s.timer.stallAt = 0
 		}
-		c.setTimerLocked(s)
+		s.setTimerLocked()
 	}
 }
 
 // stalledLocked handles a stream that has waited for window until timer.stallAt. After a short
 // wait it wakes the goroutine that sends the message. After a long one it resets the stream if the
-// server needs the resources that the stream holds.
-func (c *conn) stalledLocked(s *stream, now instant) {
+// stream's Source may keep obsolete files on disk.
+func (s *stream) stalledLocked(now instant) {
+	c := s.conn
 	s.timer.stallAt = 0
 	if s.timer.stallResets {
-		if !c.srv.underPressure() {
+		if !c.srv.cfg.sourcesPinFiles() {
 			s.timer.stallAt = now + stalledAfter
 			return
 		}
-		c.resetLocked(s, http2.ErrCodeEnhanceYourCalm, errCanceled)
+		s.resetLocked(http2.ErrCodeEnhanceYourCalm, errCanceled)
 		return
 	}
 	s.timer.stalled = true

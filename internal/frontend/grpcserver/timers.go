@@ -173,7 +173,8 @@ type streamTimer struct {
 }
 
 // setTimerLocked updates the timer of a stream after a change of deadline or stallAt.
-func (c *conn) setTimerLocked(s *stream) {
+func (s *stream) setTimerLocked() {
+	c := s.conn
 	c.mu.timers.remove(s)
 	s.timer.at = s.timer.deadline
 	if s.timer.stallAt != 0 && (s.timer.at == 0 || s.timer.stallAt < s.timer.at) {

@@ -96,7 +96,8 @@ func (c *conn) writeUnlocking() {
 	}
 	b, buf := o.take()
 	chunks := o.chunks.take()
-	o.writing = true
+	o.writing, o.inWrite = true, len(b)
+	c.chargeOutputLocked()
 	var err error
 	if len(b) > 0 {
 		err = c.writeBytesUnlocking(b)
@@ -109,14 +110,18 @@ func (c *conn) writeUnlocking() {
 		}
 		c.chunkWrittenLocked(p, err == nil)
 	}
-	o.writing, o.failed, o.writeAt = false, err != nil, 0
+	o.writing, o.failed, o.writeAt, o.inWrite = false, err != nil, 0, 0
+	c.chargeOutputLocked()
+	if len(o.bytes) == 0 && !o.hasReady() {
+		o.progress.since = 0
+	}
 	if len(o.bytes) < pauseReadBytes || o.failed {
 		o.written.Broadcast()
 	}
 }
 
-// writeTimeoutBytes is how many bytes a client must read per KeepAliveTimeout while the server is under
-// pressure. Larger writes may take proportionally longer.
+// writeTimeoutBytes is how many bytes a client must read per KeepAliveTimeout while sources pin
+// files. Larger writes may take proportionally longer.
 const writeTimeoutBytes = 128 << 10
 
 // writeBytesUnlocking makes one write call.
@@ -133,6 +138,7 @@ func (c *conn) writeBytesUnlocking(b []byte) error {
 		c.closeSocket() // the reader sees the error
 	}
 	c.mu.Lock()
+	o.progress.bytes += int64(len(b))
 	return err
 }
 
@@ -146,9 +152,11 @@ func (c *conn) writeNonblockingUnlocking() {
 	c.srv.cfg.Observer.BytesWritten(n)
 	c.mu.Lock()
 	o.writing = false
+	o.progress.bytes += int64(n)
 	if rest := b[n:]; len(rest) > 0 {
 		o.bytes = slices.Insert(o.begin(c.srv), 0, rest...)
 	}
+	c.chargeOutputLocked()
 	c.srv.putBuffer(b, buf)
 }
 
@@ -166,7 +174,7 @@ func (c *conn) scheduleLocked() {
 		}
 		n := min(maxFrameBytes, s.send.bytes, o.send.available(s))
 		if n <= 0 { // SETTINGS has reduced the window
-			c.markReadyLocked(s)
+			s.markReadyLocked()
 			continue
 		}
 		o.send.consume(s, n)
@@ -177,16 +185,16 @@ func (c *conn) scheduleLocked() {
 		o.bytes = s.send.appendData(o.begin(c.srv), s.id, n, endStream)
 		c.addQueuedLocked(shared - s.send.shared - n)
 		if s.send.bytes > 0 || s.chunks.wanted > 0 {
-			c.markReadyLocked(s)
+			s.markReadyLocked()
 		} else if s.response.ended && s.send.uncompressed == nil {
-			c.completeResponseLocked(s, endStream)
+			s.completeResponseLocked(endStream)
 		}
-		c.notifyDrainedLocked(s)
+		s.notifyDrainedLocked()
 	}
-	for o.chunks.ready.first != nil && o.send.window > 0 && o.chunks.granted < maxGranted {
+	for o.chunks.ready.first != nil && o.send.window > 0 && c.mayGrantLocked() {
 		s := o.chunks.ready.first
 		s.leaveList()
-		c.grantLocked(s, s.chunks.wanted)
+		s.grantLocked(s.chunks.wanted)
 	}
 	c.resumeCallsLocked()
 }

@@ -11,6 +11,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/state/auth"
+	"keelson/internal/telemetry/traffic"
 )
 
 // Resolver finds the user of a request. All methods may be called from any goroutine.
@@ -131,4 +132,14 @@ func (r *Resolver) Name(c Client) string {
 		return ""
 	}
 	return who.Name()
+}
+
+// Identity returns the name under which a client shares the member with others: user@host, or only the host if
+// there is no user. If authentication is enabled, ok is false unless the client has proved who it is.
+func (r *Resolver) Identity(c Client) (name string, ok bool) {
+	user := r.Name(c)
+	if user == "" && r.Store.View().Enabled() {
+		return "", false
+	}
+	return traffic.ClientName(user, c.Peer()), true
 }

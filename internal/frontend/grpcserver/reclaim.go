@@ -1,0 +1,139 @@
+package grpcserver
+
+import (
+	"time"
+)
+
+// accountOwner gives up a connection's memory when the budget asks for it. It implements memory.Owner.
+//
+// Nothing records when a stream began to wait for its client, because that would slow down every response. While
+// memory is short, the budget asks repeatedly, and each call compares the streams with what the previous calls saw.
+type accountOwner struct{ c *conn }
+
+const (
+	// progressBytes is how much has to be transferred to count as progress, so that a trickle does not.
+	progressBytes = 16 << 10
+	// minWalkInterval limits how often the streams of a connection are examined.
+	minWalkInterval = instant(250 * time.Millisecond)
+	// A client that has window for a request and sends nothing at all gets a tenth of the usual patience,
+	// but at least minUploadPatience. Unlike a reader, it has no reason to pause.
+	minUploadPatience = instant(time.Second)
+	// writePatience applies to the unread response of a call that may have changed something. Such a call cannot be
+	// repeated, so it is reset only as a last resort.
+	writePatience = instant(time.Minute)
+	// evictLinger is how long an evicted connection stays open, so that its GOAWAY can be written.
+	evictLinger = instant(20 * time.Millisecond)
+)
+
+// progress measures how long a transfer has stalled. It is guarded by conn.mu.
+type progress struct {
+	bytes int64   // transferred so far
+	mark  int64   // the bytes field at the time in the since field
+	since instant // when the transfer was first seen waiting, or 0 if it is not waiting
+}
+
+// observe returns how long the transfer has been waiting without progress.
+func (p *progress) observe(waiting bool, now instant) instant {
+	switch {
+	case !waiting:
+		p.since = 0
+		return 0
+	case p.since == 0 || p.bytes-p.mark >= progressBytes:
+		p.since, p.mark = now, p.bytes
+	}
+	return now - p.since
+}
+
+// ResetStalled implements memory.Owner.
+func (o accountOwner) ResetStalled(patience time.Duration) (reset bool) {
+	c, limit := o.c, instant(patience)
+	now := c.srv.time.now()
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	if c.mu.walkedAt != 0 && now-c.mu.walkedAt < minWalkInterval {
+		return false
+	}
+	c.mu.walkedAt = now
+	out := &c.mu.out
+	outputStalled := out.progress.observe(out.writeAt != 0 || out.hasReady(), now)
+	inputStalled := c.mu.input.observe(true, now)
+	spared := false
+	for _, s := range c.mu.streams.open {
+		stalled, allowed := s.stalledForLocked(now, outputStalled), limit
+		switch {
+		case s.isWrite():
+			allowed = max(limit, writePatience)
+			spared = spared || stalled < allowed
+		case s.awaitsRequestLocked() && inputStalled >= max(limit/10, minUploadPatience):
+			allowed = max(limit/10, minUploadPatience)
+		}
+		if stalled >= allowed {
+			s.resetLocked(s.retryCode(), errCanceled)
+			reset = true
+		}
+	}
+	if out.writeAt != 0 && outputStalled >= limit && !spared { // only closing the socket frees what is being written
+		c.mu.drain.closeAfterLocked(c, 0)
+		return true
+	}
+	return reset
+}
+
+// stalledForLocked returns how long the stream has waited for its client. A stream that has window takes turns with
+// the other streams, so it is judged by outputStalled, the corresponding time for the whole connection.
+func (s *stream) stalledForLocked(now, outputStalled instant) instant {
+	sending := s.send.bytes > 0 || s.chunks.wanted > 0 || s.chunks.pending != nil
+	if sending && s.conn.mu.out.send.windowOf(s) > 0 {
+		return outputStalled
+	}
+	return s.progress.observe(sending || s.awaitsRequestLocked(), now)
+}
+
+// awaitsRequestLocked reports whether the server holds memory for a request that the client could continue to send.
+// A long request that is complete but deferred counts too, because it keeps its reservation.
+func (s *stream) awaitsRequestLocked() bool {
+	if long := s.recv.long; long != nil {
+		return long.isAdmitted()
+	}
+	if s.state.remoteClosed {
+		return false
+	}
+	if h, ok := s.receiver.(*httpCall); ok {
+		// A body of unknown length may be a stream of small requests with long pauses in between.
+		return h.readable != nil && (s.headers.contentLength > 0 || s.progress.bytes > progressBytes)
+	}
+	return s.state.pending || s.recv.missing > 0 && !s.recv.throttled
+}
+
+// isWrite reports whether the stream is a unary call that has started and may change something.
+func (s *stream) isWrite() bool {
+	_, isCall := s.receiver.(*Call)
+	if !isCall || s.state.pending || s.state.readOnly {
+		return false
+	}
+	r := s.headers.target.registered
+	return r == nil || r.unary != nil
+}
+
+// Evict implements memory.Owner. It sends GOAWAY, so that the client opens another connection, and resets every
+// stream except writes.
+func (o accountOwner) Evict() {
+	c := o.c
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	d := &c.mu.drain
+	if d.evicted {
+		d.closeAfterLocked(c, 0)
+		return
+	}
+	d.evicted, d.firstSent = true, true
+	c.sendFinalGoAwayLocked()
+	for _, s := range c.mu.streams.open {
+		if !s.isWrite() {
+			s.resetLocked(s.retryCode(), errCanceled)
+		}
+	}
+	if len(c.mu.streams.open) == 0 {
+		d.closeAfterLocked(c, evictLinger)
+	}
+}
