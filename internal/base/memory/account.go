@@ -23,6 +23,7 @@ type Account struct {
 	// Set once.
 	budget *Budget
 	owner  Owner // may be nil
+	number int64 // accounts are numbered in the order of their creation
 
 	used      atomic.Int64 // without an overdraft
 	byPurpose [purposes]atomic.Int64
@@ -56,6 +57,8 @@ func (b *Budget) Open(host string, fixedBytes int, owner Owner) *Account {
 	a.byPurpose[Connections].Store(int64(fixedBytes))
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.mu.opened++
+	a.number = b.mu.opened
 	a.joinLocked(host)
 	return a
 }

@@ -57,6 +57,7 @@ type Budget struct {
 		evicting  int64 // the part of used that belongs to connections that are being closed
 		clients   map[string]*client
 		waiting   map[*Account]struct{} // accounts that have waiters
+		opened    int64                 // how many accounts have been opened
 		tickets   uint64                // numbers the waiters in their order of arrival
 		overdraft overdraft
 		denied    denials

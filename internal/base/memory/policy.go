@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -201,6 +202,39 @@ type holder struct {
 	client     string
 	clientPaid int64
 	held       int64
+	// The remaining fields order the holders; see holdersLocked.
+	clientRank, rank int64
+	order            int64
+}
+
+// These are the ranks of connections that hold little. A connection that holds much is ranked by its bytes.
+const (
+	rankBusy   = iota // it has open streams
+	rankIdle          // it has made a call, but has no streams now
+	rankSilent        // it has never made a call
+)
+
+func (a *Account) holderLocked() holder {
+	c := a.client
+	h := holder{account: a, client: c.name, clientPaid: c.paid, held: a.Held(), clientRank: c.paid, order: -a.number}
+	if c.name == Anonymous && c.paid > 2*anonymousBytes(a.budget.total.Load()) {
+		h.clientRank = math.MaxInt64
+	}
+	switch work := h.held - a.byPurpose[Connections].Load(); {
+	case work > guaranteedBytes:
+		h.rank = work
+	case work > 0:
+		h.rank = rankBusy
+	case a.identified.Load():
+		h.rank = rankIdle
+	default:
+		h.rank = rankSilent
+	}
+	// A new connection may be about to make its first call, so among those that have no identity, the oldest goes first.
+	if !a.identified.Load() {
+		h.order = math.MinInt64 + a.number
+	}
+	return h
 }
 
 // reclaim takes memory back. It resets stalled streams only if the resetStalled argument is true. The warned
@@ -228,19 +262,20 @@ func (b *Budget) reclaim(resetStalled bool, warned *time.Time) bool {
 	return true
 }
 
-// holdersLocked returns the accounts that can give up memory and that satisfy the given condition. The accounts of
-// the largest client come first, and the largest of those first.
+// holdersLocked returns the accounts that can give up memory and that satisfy the given condition, in the order in
+// which they should. Clients without a user come first if they hold much, and then the largest client. Within
+// a client, large connections come first, then idle ones, and established connections last.
 func (b *Budget) holdersLocked(include func(*Account) bool) []holder {
 	var holders []holder
 	for _, c := range b.mu.clients {
 		for a := range c.accounts {
 			if a.owner != nil && include(a) {
-				holders = append(holders, holder{account: a, client: c.name, clientPaid: c.paid, held: a.Held()})
+				holders = append(holders, a.holderLocked())
 			}
 		}
 	}
 	slices.SortFunc(holders, func(x, y holder) int {
-		return cmp.Or(cmp.Compare(y.clientPaid, x.clientPaid), cmp.Compare(y.held, x.held))
+		return cmp.Or(cmp.Compare(y.clientRank, x.clientRank), cmp.Compare(y.rank, x.rank), cmp.Compare(x.order, y.order))
 	})
 	return holders
 }
