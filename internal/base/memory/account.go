@@ -199,6 +199,27 @@ func (a *Account) Pressure() Pressure {
 	return a.pressureLocked(0)
 }
 
+// Fits reports whether TryGrow would charge n bytes now.
+func (a *Account) Fits(n int) bool {
+	if a == nil || !a.budget.tight.Load() && n <= blockBytes {
+		return true
+	}
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	return a.pressureLocked(int64(n)) == None
+}
+
+// IsWithinShare reports whether the account would be within its share if it held n more bytes. If so, any pressure
+// on it is caused by others.
+func (a *Account) IsWithinShare(n int) bool {
+	if a == nil {
+		return true
+	}
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	return a.client == nil || a.isWithinShareLocked(int64(n))
+}
+
 func (a *Account) addLocked(p Purpose, n int64) {
 	a.byPurpose[p].Add(n)
 	a.used.Add(n)

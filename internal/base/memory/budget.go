@@ -107,6 +107,10 @@ func (b *Budget) SetTotal(bytes int64) {
 	b.changedLocked()
 }
 
+// IsTight reports whether any account may be under pressure. It takes no lock. A cache that belongs to no client
+// should stop growing then.
+func (b *Budget) IsTight() bool { return b != nil && b.tight.Load() }
+
 // AwaitConnection waits until there is memory for another connection. Call it before accepting one, so that
 // a flood of connections waits in the kernel. It returns an error only if ctx ends.
 func (b *Budget) AwaitConnection(ctx context.Context) error {
