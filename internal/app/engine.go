@@ -6,10 +6,10 @@ import (
 	"net/http"
 
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/peer"
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
+	"keelson/internal/base/memory"
 	"keelson/internal/config"
 	"keelson/internal/frontend/console/hosted"
 	"keelson/internal/frontend/grpcserver"
@@ -154,10 +154,9 @@ func (w watches) RejectionNow(c caller.Client, keys base.KeyRange) (reason strin
 }
 
 func (w watches) NewStream(ctx context.Context) rpc.WatchStream {
-	from, _ := peer.FromContext(ctx)
-	return w.hub.NewStream(from)
+	return w.hub.NewStream(memory.FromContext(ctx))
 }
 
-func (w watches) NewServedStream(l *watch.ReadyList, owner watch.Owner, client any) *watch.Stream {
-	return w.hub.NewServedStream(l, owner, client)
+func (w watches) NewServedStream(l *watch.ReadyList, owner watch.Owner, account *memory.Account) *watch.Stream {
+	return w.hub.NewServedStream(l, owner, account)
 }

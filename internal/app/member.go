@@ -284,6 +284,7 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 		Clock:            m.out.Clock,
 		Logger:           m.out.Logger,
 		Rand:             m.out.Rand,
+		Memory:           m.Memory,
 		LocalSource:      func() watch.SourceView { return mvcc.LocalView{View: m.r.machine.KV.View()} },
 		MaxFragmentBytes: rpc.MaxMessageBytes(int(m.cfg.Limits.MaxRequestBytes)),
 		ProgressInterval: m.cfg.Watch.ProgressNotifyInterval,

@@ -11,6 +11,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
 	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/server/caller"
 	"keelson/internal/state"
@@ -102,7 +103,7 @@ type Lease interface {
 // Watch serves etcdserverpb.Watch. Locks and elections also use it, to wait for one key.
 type Watch interface {
 	// NewServedStream opens a Watch stream. The stream is added to the list l whenever it has something to send.
-	NewServedStream(l *watch.ReadyList, owner watch.Owner, client any) *watch.Stream
+	NewServedStream(l *watch.ReadyList, owner watch.Owner, account *memory.Account) *watch.Stream
 	// NewStream opens a stream whose responses are read with Next, for the client of ctx.
 	NewStream(ctx context.Context) WatchStream
 	// Rejection returns why the client may not watch the keys, or "" if it may.

@@ -8,7 +8,7 @@
 //	hot unary methods    call.go, kv.go, lease.go        on the connection's reader,
 //	                                                     often with a later response
 //	LeaseKeepAlive       keepalive.go                    on the connection's reader
-//	Watch                watch.go, watch_pump.go         requests on the connection's reader,
+//	Watch                watch*.go                       requests on the connection's reader,
 //	                                                     responses by pumps
 //	all others           method.go                       a goroutine for each call
 //

@@ -10,23 +10,27 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/lockorder"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/telemetry/traffic"
 )
 
-// Limits of one LeaseKeepAlive stream. Reaching them slows the client down but does not end the stream.
 const (
 	// maxRenewalsWaiting is the backlog at which the client gets no more flow-control window. It can
 	// still use up the window that it has.
 	maxRenewalsWaiting = 2 << 10
-	// maxKeepAliveQueued is how many bytes of responses may be unread before renewals wait.
-	maxKeepAliveQueued = 4 << 20
+	// renewalBytes is the memory for a waiting renewal. It is twice the size of a lease ID, to cover the spare capacity
+	// of the backlog and the request to the leader.
+	renewalBytes = 16
 )
 
 // keepAlives serves LeaseKeepAlive. The connection's reader responds to a renewal at once if it can.
 // Otherwise a goroutine takes over until no renewal is left. It passes on all waiting renewals
 // together, so that they share a round trip to the leader, and responds in the order of the requests.
+//
+// Leases must not expire because memory is short, so renewals are charged but never wait for memory. The exception is
+// a client that is under pressure and has not read its earlier responses.
 type keepAlives struct {
 	gate     *gate
 	lease    Lease
@@ -47,6 +51,7 @@ type keepAliveStream struct {
 	handle  func(codes.Code)
 	trace   Trace
 	account *traffic.Conn
+	memory  *memory.Account
 	req     wire.LeaseKeepAliveRequest // used by the reader
 
 	mu         lockorder.Mutex[lockorder.KeepAlive]
@@ -66,6 +71,7 @@ func (s *keepAlives) open(stream *grpcserver.Stream) (grpcserver.StreamHandler, 
 		trace.End(err)
 		return nil, err
 	}
+	stream.KeepWindow()
 	started := s.observer.Started()
 	k := &keepAliveStream{
 		keepAlives: s,
@@ -73,6 +79,7 @@ func (s *keepAlives) open(stream *grpcserver.Stream) (grpcserver.StreamHandler, 
 		ctx:        ctx,
 		end:        end,
 		trace:      trace,
+		memory:     stream.Memory(),
 		account:    s.gate.account(stream.Account(), stream),
 	}
 	k.handle = func(c codes.Code) { s.observer.Handled(c, started) }
@@ -113,8 +120,10 @@ func (k *keepAliveStream) Message(b []byte) {
 			return
 		}
 		k.running = true
+		k.memory.Add(memory.Requests, goroutineBytes)
 		go k.catchUp()
 	}
+	k.memory.Add(memory.Requests, renewalBytes)
 	k.waiting = append(k.waiting, req.ID)
 	if len(k.waiting) == maxRenewalsWaiting {
 		k.stream.Throttle(true)
@@ -123,7 +132,7 @@ func (k *keepAliveStream) Message(b []byte) {
 
 // renewNowLocked responds to a renewal if that is possible without waiting, and reports whether it did.
 func (k *keepAliveStream) renewNowLocked(id base.LeaseID) bool {
-	if k.stream.Queued() > maxKeepAliveQueued {
+	if k.mustAwaitReader() {
 		return false
 	}
 	header := k.gate.info.Header() // the header shows the revision before the renewal
@@ -136,6 +145,7 @@ func (k *keepAliveStream) renewNowLocked(id base.LeaseID) bool {
 
 // catchUp responds to the waiting renewals.
 func (k *keepAliveStream) catchUp() {
+	defer k.memory.Add(memory.Requests, -goroutineBytes)
 	for ids := k.takeWaiting(); len(ids) > 0; ids = k.takeWaiting() {
 		k.awaitReader()
 		header := k.gate.info.Header()
@@ -144,6 +154,7 @@ func (k *keepAliveStream) catchUp() {
 			defer k.mu.Unlock()
 			k.sendLocked(header, id, ttl, nil)
 		})
+		k.memory.Add(memory.Requests, -len(ids)*renewalBytes)
 		if err != nil {
 			k.mu.Lock()
 			k.finishLocked(err)
@@ -164,6 +175,7 @@ func (k *keepAliveStream) takeWaiting() []base.LeaseID {
 	if len(ids) > 0 && k.ended == nil {
 		return ids
 	}
+	k.memory.Add(memory.Requests, -len(ids)*renewalBytes)
 	k.running = false
 	if k.halfClosed || k.broken != nil {
 		k.finishLocked(k.broken)
@@ -171,13 +183,18 @@ func (k *keepAliveStream) takeWaiting() []base.LeaseID {
 	return nil
 }
 
-// awaitReader waits while the client has too many unread responses, or until the stream ends.
+// mustAwaitReader reports whether further responses have to wait until the client has read the earlier ones.
+func (k *keepAliveStream) mustAwaitReader() bool {
+	return k.memory.Pressure() != memory.None && k.stream.Queued() > 0
+}
+
+// awaitReader waits for the client to read its responses if that is necessary, or until the stream ends.
 func (k *keepAliveStream) awaitReader() {
-	if k.stream.Queued() <= maxKeepAliveQueued {
+	if !k.mustAwaitReader() {
 		return
 	}
 	drained := make(chan struct{})
-	k.stream.OnDrain(maxKeepAliveQueued/2, func() { close(drained) })
+	k.stream.OnDrain(0, func() { close(drained) })
 	select {
 	case <-drained:
 	case <-k.ctx.Done():

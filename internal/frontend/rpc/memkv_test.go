@@ -8,6 +8,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/server/caller"
 	"keelson/internal/state/watch"
@@ -147,7 +148,7 @@ func (s *memKV) Txn(ctx context.Context, r *wire.TxnRequest) (*wire.Frame, error
 
 func (s *memKV) NewStream(context.Context) WatchStream           { return &memStream{store: s} }
 func (s *memKV) Rejection(context.Context, base.KeyRange) string { return "" }
-func (s *memKV) NewServedStream(*watch.ReadyList, watch.Owner, any) *watch.Stream {
+func (s *memKV) NewServedStream(*watch.ReadyList, watch.Owner, *memory.Account) *watch.Stream {
 	panic("not used")
 }
 func (s *memKV) RejectionNow(caller.Client, base.KeyRange) (string, bool) { panic("not used") }

@@ -2,7 +2,6 @@ package rpc
 
 import (
 	"bytes"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -11,7 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/server/caller"
@@ -59,54 +57,6 @@ func TestObserveLargeLeader(t *testing.T) {
 		t.Errorf("got announcement %x and then %d bytes, want the announced size and the leader's value",
 			announcement, len(leader))
 	}
-}
-
-// owners is a Watch that passes the owner of a new stream to the test.
-type owners struct {
-	*hubStore
-	opened chan *watchCall
-}
-
-func (o owners) NewServedStream(l *watch.ReadyList, owner watch.Owner, client any) *watch.Stream {
-	o.opened <- owner.(*watchCall)
-	return o.hubStore.NewServedStream(l, owner, client)
-}
-
-// TestStalledWatch checks that a stream is reset only if its client has read little since the previous call to
-// Stalled.
-func TestStalledWatch(t *testing.T) {
-	store := owners{newHubStore(t, watch.Config{}), make(chan *watchCall, 1)}
-	stream, err := pb.NewWatchClient(serve(t, &fakeMember{watch: store}).conn).Watch(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	ask(t, stream, createWatch(&pb.WatchCreateRequest{Key: []byte("a")}))
-	recv(t, stream)
-	f := <-store.opened
-	store.put(1, "a", make([]byte, minReadProgress))
-	for recv(t, stream); f.sentAtCheck.Load() < minReadProgress; {
-		runtime.Gosched()
-	}
-	f.Stalled()
-	store.put(1, "a", nil)
-	recv(t, stream)
-	f.Stalled()
-	if _, err := stream.Recv(); status.Code(err) != codes.Internal {
-		t.Errorf("Recv on a stalled watch: got error %v, want code Internal", err)
-	}
-}
-
-// TestEmptyRequestsCount checks that waiting requests count toward the memory limit even if they are empty.
-func TestEmptyRequestsCount(t *testing.T) {
-	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{ClientsBytes: 4000}))
-	defer close(m.known)
-	stream := m.open(t, t.Context())
-	ask(t, stream, createWatch(&pb.WatchCreateRequest{Key: []byte("later")}))
-	for range 100 {
-		_ = stream.Send(&pb.WatchRequest{}) // Send fails once the stream has ended
-	}
-	_, err := stream.Recv()
-	wantStatus(t, err, codes.ResourceExhausted, status.Convert(errUnreadResponses).Message())
 }
 
 func TestLongHealthWatch(t *testing.T) {

@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"hash/maphash"
@@ -14,6 +13,7 @@ import (
 
 	"keelson/internal/base/errs"
 	"keelson/internal/base/lockorder"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/server/caller"
@@ -24,7 +24,7 @@ import (
 // This file implements etcdserverpb.Watch. No stream has its own goroutine:
 //
 //	requests   the connection's reader decodes them and passes them to the watch hub, which
-//	           queues the responses of the stream
+//	           queues the responses of the stream. Some have to wait (watch_backlog.go)
 //	responses  a pump (watch_pump.go) serves a group of connections, and sends the queued
 //	           responses of all their streams
 //
@@ -66,38 +66,22 @@ type watchCall struct {
 	service   *watchService
 	pump      *watchPump
 	stream    *watch.Stream
+	memory    *memory.Account
 	trace     Trace
 	started   time.Time
 	announces bool // see caller.MetaAnnounceSizes
 	// ended is the status with which the member ended the stream. Only the first status is kept.
 	ended atomic.Pointer[status.Status]
 
-	sentAtCheck     atomic.Int64 // value of the sent field when the pump last looked at the send queue
-	readWhenStalled int64        // what the client had read at the last call of Stalled
-
 	mu lockorder.Mutex[lockorder.WatchStream]
 	// Guarded by mu.
-	asking       bool     // createAsync is running, and further requests must wait for it
-	backlog      [][]byte // requests that wait until the stream can queue their responses
-	backlogBytes int
-	unregister   func() // from Health.Register; nil if the client does not require a leader
-	over         bool
-	watchers     int // number of watchers that the client knows about
-	limited      limitedWatchers
+	asking     bool // createAsync is running, and further requests must wait for it
+	backlog    watchBacklog
+	unregister func() // from Health.Register; nil if the client does not require a leader
+	over       bool
+	watchers   int // number of watchers that the client knows about
+	limited    limitedWatchers
 }
-
-// backlogBytes is the limit for requests that wait because the client does not read the responses.
-// A stream that exceeds it ends. Blocking the reader would delay all other calls on the connection.
-// It allows a client to send as many create requests at once as a connection may have watchers.
-const backlogBytes = 64 << 20
-
-// requestBytes returns the memory that a request uses in the backlog.
-func requestBytes(b []byte) int { return len(b) + 32 }
-
-var errUnreadResponses = status.Error(
-	codes.ResourceExhausted,
-	"etcdserver: too many watch requests whose responses were not read",
-)
 
 // open starts a stream.
 func (s *watchService) open(call *grpcserver.Stream) (grpcserver.StreamHandler, error) {
@@ -111,13 +95,14 @@ func (s *watchService) open(call *grpcserver.Stream) (grpcserver.StreamHandler, 
 	f := &watchCall{
 		service: s,
 		call:    call,
+		memory:  call.Memory(),
 		trace:   trace,
 		started: s.observer.Started(),
 		account: s.gate.account(call.Account(), call),
 	}
 	_, f.announces = call.Metadata(caller.MetaAnnounceSizes)
 	f.pump = s.pumps[maphash.Comparable(s.seed, call.Peer())%uint64(len(s.pumps))]
-	f.stream = s.watch.NewServedStream(f.pump.enter(), f, call.Peer())
+	f.stream = s.watch.NewServedStream(f.pump.enter(), f, f.memory)
 	if wantsLeader {
 		unregister := s.gate.health.Register(func() { f.end(errs.ErrNoLeader) })
 		f.mu.Lock()
@@ -134,99 +119,94 @@ func (s *watchService) open(call *grpcserver.Stream) (grpcserver.StreamHandler, 
 // Message handles a request from the client. It does not retain b.
 func (f *watchCall) Message(b []byte) {
 	f.service.gate.observer.BytesReceived(len(b))
-	f.mu.Lock()
-	var err error
-	switch {
-	case f.stream.IsOverLimit():
-		err = errUnreadResponses
-	case len(f.backlog) == 0 && !f.asking && f.stream.HasSpace():
-		err = f.request(b)
-	case f.backlogBytes+len(b) > backlogBytes:
-		err = errUnreadResponses
-	default:
-		f.waiting.Store(true)
-		f.backlog = append(f.backlog, append([]byte(nil), b...))
-		f.backlogBytes += requestBytes(b)
-		f.stream.ChargeRequests(requestBytes(b))
-	}
-	f.mu.Unlock()
-	if err != nil {
-		f.end(err)
-	}
-}
-
-// request passes a request to the hub. The caller must hold mu.
-func (f *watchCall) request(b []byte) error {
 	var req wire.WatchRequest
 	if err := req.UnmarshalWire(b); err != nil {
 		f.service.gate.observer.StreamFailed("receive", "watch")
-		return status.Error(codes.Internal, "grpc: failed to unmarshal the received message: "+err.Error())
+		f.end(status.Error(codes.Internal, "grpc: failed to unmarshal the received message: "+err.Error()))
+		return
 	}
 	f.service.observer.Received()
+	var r watchRequest
 	switch {
 	case req.Create != nil:
 		f.trace.Request(req.Create)
 		f.account.CountWatch(req.Create.Range().IsSingle())
-		f.create(createRequest(req.Create))
+		create := createRequest(req.Create)
+		r.create = &create
 	case req.Cancel != nil:
-		f.stream.Cancel(req.Cancel.WatchID)
-	case req.Progress:
-		f.stream.Progress()
+		r.cancel, r.id = true, req.Cancel.WatchID
+	case !req.Progress:
+		return
 	}
-	return nil
+	accepted := f.accept(r)
+	if !accepted {
+		f.call.Reset() // clientv3 opens another stream, and creates its watchers again
+	}
 }
 
-// create adds a watcher if the client has permission. The caller must hold mu.
-func (f *watchCall) create(r watch.CreateRequest) {
+// accept serves a request or keeps it for later. It returns false if it could do neither.
+func (f *watchCall) accept(r watchRequest) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.backlog.requests) == 0 && !f.asking && f.stream.HasSpace() {
+		done := f.serveLocked(r)
+		if done {
+			return true
+		}
+	}
+	return f.keepLocked(r)
+}
+
+// serveLocked passes a request to the hub. It returns false if the request has to wait for memory.
+func (f *watchCall) serveLocked(r watchRequest) bool {
+	switch {
+	case r.create != nil:
+		return f.createLocked(r.create)
+	case r.cancel:
+		f.stream.Cancel(r.id)
+	default:
+		f.stream.Progress()
+	}
+	return true
+}
+
+// createLocked adds a watcher if the client has permission. It returns false if the request has to wait for memory.
+func (f *watchCall) createLocked(r *watch.CreateRequest) bool {
+	size := r.Bytes()
+	paid := f.memory.TryGrow(memory.Watches, size)
+	if !paid {
+		if !f.backlog.overdue || f.memory.IsWithinShare(size) {
+			return false
+		}
+		f.createOrReject(f.call, *r, reasonNoMemory)
+		return true
+	}
+	f.backlog.blockedSince, f.backlog.overdue = time.Time{}, false
 	reason, ok := "", true
 	if r.StartRev >= 0 {
 		reason, ok = f.service.watch.RejectionNow(f.call, r.KeyRange)
 	}
 	if ok {
-		f.createOrReject(f.call, r, reason)
-		return
+		f.createOrReject(f.call, *r, reason)
+		f.memory.Add(memory.Watches, -size) // the hub has taken over the charge
+		return true
 	}
-	r.Key, r.End = bytes.Clone(r.Key), bytes.Clone(r.End)
 	f.asking = true
-	go f.createAsync(f.call.Context(), r)
+	f.memory.Add(memory.Watches, goroutineBytes)
+	go f.createAsync(f.call.Context(), cloneCreate(r))
+	return true
 }
 
-// createAsync is like create, for a client whose login this member has not applied yet. It returns when the
+// createAsync finishes createLocked for a client whose login this member has not applied yet. It returns when the
 // stream ends, at the latest.
-func (f *watchCall) createAsync(ctx context.Context, r watch.CreateRequest) {
+func (f *watchCall) createAsync(ctx context.Context, r *watch.CreateRequest) {
 	reason := f.service.watch.Rejection(ctx, r.KeyRange)
 	f.mu.Lock()
-	f.createOrReject(caller.FromContext(ctx), r, reason)
-	f.asking = false
-	f.mu.Unlock()
-	if err := f.catchUpRequests(); err != nil {
-		f.end(err)
-	}
-}
-
-// catchUpRequests processes waiting requests for as long as the stream can queue their responses. The
-// pump calls it after taking responses from the stream.
-func (f *watchCall) catchUpRequests() error {
-	if !f.waiting.Load() {
-		return nil
-	}
-	f.mu.Lock()
 	defer f.mu.Unlock()
-	for len(f.backlog) > 0 && !f.asking && f.stream.HasSpace() {
-		b := f.backlog[0]
-		f.backlog[0] = nil
-		f.backlog = f.backlog[1:]
-		f.backlogBytes -= requestBytes(b)
-		f.stream.ChargeRequests(-requestBytes(b))
-		if err := f.request(b); err != nil {
-			return err
-		}
-	}
-	if len(f.backlog) == 0 {
-		f.backlog = nil
-		f.waiting.Store(false)
-	}
-	return nil
+	f.createOrReject(caller.FromContext(ctx), *r, reason)
+	f.memory.Add(memory.Watches, -r.Bytes()-goroutineBytes)
+	f.asking = false
+	f.catchUpLocked()
 }
 
 // watches counts a watcher that was created or canceled. If both flags are set, the request was rejected.
@@ -245,18 +225,6 @@ func (f *watchCall) watches(id int64, created, canceled bool) {
 	f.account.Watchers(delta)
 }
 
-// minReadProgress is how much a client must read between two calls of Stalled to keep its stream.
-const minReadProgress = 1 << 20
-
-// Stalled implements watch.Owner.
-func (f *watchCall) Stalled() {
-	before := f.readWhenStalled
-	f.readWhenStalled = f.sentAtCheck.Load() - int64(f.call.Queued())
-	if f.readWhenStalled-before < minReadProgress {
-		f.call.Reset()
-	}
-}
-
 // HalfClosed does nothing: the watchers stay.
 func (f *watchCall) HalfClosed() {}
 
@@ -273,7 +241,8 @@ func (f *watchCall) Done(err error) {
 	f.stream.Close()
 	f.pump.leave()
 	f.mu.Lock()
-	f.over, f.backlog = true, nil
+	f.over = true
+	f.dropBacklogLocked()
 	f.account.Watchers(-f.watchers)
 	f.limited.releaseAll()
 	unregister := f.unregister

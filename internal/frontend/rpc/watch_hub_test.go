@@ -17,6 +17,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/server/caller"
@@ -27,7 +28,9 @@ import (
 
 // hubStore provides a history of puts to a real watch hub. It also implements the member's Watch interface.
 type hubStore struct {
-	hub *watch.Hub
+	hub    *watch.Hub
+	clock  *fakeclock.Clock
+	budget *memory.Budget // may be nil
 	// known is closed when the permission for keys with the prefix "later" is known.
 	known chan struct{}
 
@@ -39,8 +42,9 @@ type hubStore struct {
 
 func newHubStore(t *testing.T, cfg watch.Config) *hubStore {
 	t.Helper()
-	s := &hubStore{known: make(chan struct{}), compacted: -1}
-	cfg.Source, cfg.Clock = s.Acquire, fakeclock.New(time.Unix(1_700_000_000, 0))
+	s := &hubStore{known: make(chan struct{}), compacted: -1, budget: cfg.Memory}
+	s.clock = fakeclock.New(time.Unix(1_700_000_000, 0))
+	cfg.Source, cfg.Clock = s.Acquire, s.clock
 	s.hub = watch.NewHub(cfg)
 	s.hub.Start()
 	t.Cleanup(s.hub.Close)
@@ -48,8 +52,8 @@ func newHubStore(t *testing.T, cfg watch.Config) *hubStore {
 }
 
 func (s *hubStore) NewStream(context.Context) WatchStream { return s.hub.NewStream(nil) }
-func (s *hubStore) NewServedStream(l *watch.ReadyList, owner watch.Owner, client any) *watch.Stream {
-	return s.hub.NewServedStream(l, owner, client)
+func (s *hubStore) NewServedStream(l *watch.ReadyList, owner watch.Owner, account *memory.Account) *watch.Stream {
+	return s.hub.NewServedStream(l, owner, account)
 }
 
 // Rejection rejects keys with the suffix "secret". For keys with the prefix "later", it first waits until the
@@ -128,12 +132,14 @@ func serveWatch(t *testing.T, fake *fakeMember, store *hubStore) *watchMember {
 		Clock:   clock.Real{},
 		Logger:  zap.NewNop(),
 		Codec:   NewCodec(m.counters),
+		Memory:  store.budget,
 		Account: func() grpcserver.Account { return m.meter.Open() },
 	})
 	g := &gate{info: fake, health: fake, observer: m.counters, user: func(caller.Client) string { return "joe" }}
 	watches := newWatchService(g, store)
 	m.pumps = watches.pumps
 	srv.HandleStream("/etcdserverpb.Watch/Watch", watches.open)
+	srv.HandleStream("/etcdserverpb.Lease/LeaseKeepAlive", newKeepAlives(g, fake).open)
 	listener := bufconn.Listen(1 << 20)
 	served := make(chan struct{})
 	go func() {

@@ -12,8 +12,8 @@ type limitedWatchers struct {
 	byRequest, byID  map[int64]func() // release functions, by request number and by watcher ID
 }
 
-// createOrReject passes a create request to the hub. The reason argument says why the client lacks
-// permission, or is "" if the client has permission. The caller must hold mu.
+// createOrReject passes a create request to the hub. The reason argument says why the request is
+// rejected, or is "" if the watcher may be created. The caller must hold mu.
 func (f *watchCall) createOrReject(c caller.Client, r watch.CreateRequest, reason string) {
 	var release func()
 	if limit := f.service.gate.limitWatch; reason == "" && limit != nil && !f.over {

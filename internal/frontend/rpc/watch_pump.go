@@ -16,9 +16,9 @@ import (
 // connections write, so that each connection writes once.
 //
 // A client that does not read does not delay others. Its stream is skipped while the stream's send queue
-// is long, and its events stay in the watch hub, which limits their memory. The stream is
+// is long, and its events stay in the watch hub, which charges the client for them. The stream is
 // ready again when the queue has drained. Large responses, and all responses for a backlogged
-// connection, are not copied; they count toward the hub's limits until they are sent.
+// connection, are not copied; the hub charges for them until they are sent.
 type watchPump struct {
 	// Set once.
 	info     Info
@@ -38,7 +38,7 @@ const (
 	flushBytes = 128 << 10
 	// A stream with more than queueHighBytes in its send queue is skipped until the queue has drained to
 	// queueLowBytes. Together with turnBytes and one response, this bounds the memory that a client that does not
-	// read can use beyond the hub's limits. That is about the same amount as with grpc-go.
+	// read can use outside the hub. That is about the same amount as with grpc-go.
 	queueHighBytes = 32 << 10
 	queueLowBytes  = 16 << 10
 	// keepMessageBytes is the size of the largest buffer that is kept for the next round.
@@ -136,7 +136,6 @@ func (p *pumpRun) serve(s *watch.Stream) {
 			high, low = 0, 0
 		}
 		if f.sent-f.checked >= int64(low) {
-			f.sentAtCheck.Store(f.sent)
 			if f.call.Queued() > high {
 				p.flush()
 				f.call.OnDrain(low, func() { p.list.Return(s) })
@@ -156,10 +155,7 @@ func (p *pumpRun) serve(s *watch.Stream) {
 		f.account.Sent(p.sent - begin)
 		f.sent += int64(p.sent - begin)
 		p.unflushed += p.sent - begin
-		if err := f.catchUpRequests(); err != nil {
-			f.end(err)
-			return
-		}
+		f.catchUpRequests()
 		switch {
 		case !more:
 			return

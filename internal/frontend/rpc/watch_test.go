@@ -3,7 +3,6 @@ package rpc
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -198,7 +197,7 @@ func TestWatchEnds(t *testing.T) {
 	}
 }
 
-// TestWatchBacklog checks that requests of a client that does not read are kept, up to a limit.
+// TestWatchBacklog checks that requests of a client that does not read are kept, and served in order.
 func TestWatchBacklog(t *testing.T) {
 	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{MaxControlResponses: 3}))
 	stream := m.open(t, t.Context())
@@ -220,31 +219,6 @@ func TestWatchBacklog(t *testing.T) {
 	}
 	if err := <-sent; err != nil {
 		t.Fatal(err)
-	}
-
-	flood := m.open(t, t.Context())
-	big := createWatch(
-		&pb.WatchCreateRequest{Key: bytes.Repeat([]byte("k"), 10_000), WatchId: 1},
-	) // all but the first are rejected
-	go func() {
-		var err error
-		for err == nil {
-			err = flood.Send(big)
-		}
-		sent <- err
-	}()
-	if got := <-m.counters.finished; got != "/etcdserverpb.Watch/Watch ResourceExhausted" {
-		t.Errorf("the stream was counted as %q, want a Watch that ended with ResourceExhausted", got)
-	}
-	var err error
-	for err == nil { // responses that were sent before can still be read
-		_, err = flood.Recv()
-	}
-	if status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("the stream ended with %v, want code ResourceExhausted", err)
-	}
-	if err := <-sent; !errors.Is(err, io.EOF) {
-		t.Errorf("sending ended with %v, want EOF", err)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
 	"keelson/internal/testing/fakeclock"
 )
 
@@ -28,7 +29,9 @@ func (b *benchStore) Release()                                 {}
 
 // newIdleHub returns a hub without goroutines. The caller acts as the matcher.
 func newIdleHub() *Hub {
-	return NewHub(Config{Source: (&benchStore{revision: 1}).Acquire, Clock: fakeclock.New(time.Unix(0, 0))})
+	clk := fakeclock.New(time.Unix(0, 0))
+	budget := memory.New(memory.Config{Total: 4 << 30, Clock: clk})
+	return NewHub(Config{Source: (&benchStore{revision: 1}).Acquire, Clock: clk, Memory: budget})
 }
 
 func oneEvent(rev int64, key string, value []byte) base.Batch {

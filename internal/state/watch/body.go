@@ -9,12 +9,12 @@ import (
 // body holds the events of a response as marshaled mvccpb.Event messages. It is immutable and shared
 // by all watchers that receive the same events. The refs field counts the queued responses that refer to it.
 type body struct {
-	events    [][]byte
-	bytes     int   // total size of all events
-	framing   int32 // size of the events' tags and lengths in a response
-	refs      atomic.Int32
-	chargedTo *client   // the client whose historyBytes include this body, or nil
-	solo      [1][]byte // backing array for the events field if there is only one event
+	events  [][]byte
+	bytes   int   // total size of all events
+	framing int32 // size of the events' tags and lengths in a response
+	refs    atomic.Int32
+	grant   *grant    // pays for the body instead of the pool; usually nil
+	solo    [1][]byte // backing array for the events field if there is only one event
 }
 
 // newBody returns the body of one event.
@@ -44,25 +44,51 @@ func join(parts []*body) *body {
 	return b
 }
 
-// hold adds n references to b. The first reference charges b to the hub's total.
-func (h *Hub) hold(b *body, n int32) {
-	if b.refs.Add(n) == n {
-		h.count(b, int64(b.bytes))
+// size returns how much memory b is charged for.
+func (b *body) size() int { return bodyBytes + len(b.events)*eventBytes + b.bytes }
+
+// part returns how much of the pool's charge for b falls on one reference. The body may be nil.
+func (b *body) part() float64 {
+	if b == nil || b.grant != nil {
+		return 0
 	}
+	return float64(b.size()) / float64(b.refs.Load())
+}
+
+// hold adds a reference to b for each of the watchers. The first reference charges b to the pool, or else to one
+// of the watchers' streams. If nobody can pay, hold adds nothing and returns false. Hub.mu must be held.
+func (h *Hub) hold(b *body, watchers ...*watcher) bool {
+	n := int32(len(watchers))
+	paid := b.refs.Add(n) > n
+	if !paid {
+		paid = h.events.tryAdd(b.size())
+	}
+	if !paid {
+		paid = billAny(watchers, b.size())
+	}
+	if !paid {
+		b.refs.Add(-n)
+	}
+	return paid
+}
+
+// holdGranted adds the only reference to b, and makes the grant pay for it.
+func (h *Hub) holdGranted(b *body, g *grant) {
+	g.reservation.Add(b.size() - g.bytes)
+	b.grant = g
+	b.refs.Store(1)
+	h.grantedBytes.Add(int64(b.size()))
 }
 
 // drop removes n references from b. Removing the last reference releases b's charge.
 func (h *Hub) drop(b *body, n int32) {
-	if n > 0 && b.refs.Add(-n) == 0 {
-		h.count(b, -int64(b.bytes))
+	if n == 0 || b.refs.Add(-n) > 0 {
+		return
 	}
-}
-
-func (h *Hub) count(b *body, bytes int64) {
-	if b.chargedTo != nil {
-		b.chargedTo.historyBytes.Add(bytes)
+	if b.grant == nil {
+		h.events.add(-b.size())
+		return
 	}
-	if now := h.queuedBytes.Add(bytes); (now >= h.cfg.TotalBytes) != (now-bytes >= h.cfg.TotalBytes) {
-		h.wakeTimekeeper() // see handlePressure
-	}
+	h.grantedBytes.Add(-int64(b.size()))
+	b.grant.reservation.Close()
 }

@@ -47,7 +47,7 @@ func TestLongRevisionsInHistory(t *testing.T) {
 		{1, 1, 3 * passEvents, 5, passEvents + 1, 2},
 	} {
 		t.Run(fmt.Sprint(sizes), func(t *testing.T) {
-			inBubble(t, Config{WatcherBytes: 1 << 30, StreamBytes: 1 << 30, TotalBytes: 1 << 40}, func(h *harness) {
+			inBubble(t, Config{WatcherBytes: 1 << 30, StreamBytes: 1 << 30}, func(h *harness) {
 				for i, n := range sizes {
 					h.revisionOf(fmt.Sprint(i), n)
 				}
@@ -75,7 +75,7 @@ func TestLongRevisionsInHistory(t *testing.T) {
 func TestLongRevisionInGap(t *testing.T) {
 	for _, sizes := range [][]int{{3 * gapEvents, 1}, {gapEvents, 1}, {gapEvents - 1, 2, 1}, {1, 2 * gapEvents, 1}} {
 		t.Run(fmt.Sprint(sizes), func(t *testing.T) {
-			inBubble(t, Config{WatcherBytes: 1 << 30, StreamBytes: 1 << 30, TotalBytes: 1 << 40}, func(h *harness) {
+			inBubble(t, Config{WatcherBytes: 1 << 30, StreamBytes: 1 << 30}, func(h *harness) {
 				h.revisionOf("before", 3)
 				h.settle()
 				h.store.onScan = func() func(int64) {

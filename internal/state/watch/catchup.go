@@ -2,7 +2,6 @@ package watch
 
 import (
 	"errors"
-	"math"
 	"slices"
 
 	"go.uber.org/zap"
@@ -19,7 +18,7 @@ const (
 	passWindow    = 10_000   // maximum distance from the first watcher, in revisions
 	passEvents    = 10_000   // events read
 	passMatches   = 64 << 10 // events found, counted per watcher
-	passBytes     = 16 << 20 // bytes encoded, counting shared bytes once
+	passBytes     = 16 << 20 // memory for the events, counting shared bytes once; see Hub.passLimit
 
 	// A revision is always read as a whole. At most passWide collectors of a pass may receive more than
 	// wideEvents events from one revision; the others receive that revision in a later pass.
@@ -43,13 +42,20 @@ type pass struct {
 	set        matchSet
 	open       int // collectors that are not full
 	byWanted   map[wanted]*collector
-	chunk      int // bytes that fill a collector
+	chunk      int    // bytes that fill a collector
+	grant      *grant // if set, the pass serves only this grant's watcher
 
 	events  int // events read by the current scan
 	limit   int // maximum number of events for the current scan
 	matches int
-	bytes   int
 	wide    int // collectors with more than wideEvents events from one revision
+
+	bytes    int // memory used by the collected events
+	maxBytes int // the pass ends with the revision that reaches this size
+	charged  int // what Hub.buffers counts for the pass
+	// measuring is set once there is no memory for the revision being read. The pass then only finds out how much
+	// each collector needs for that revision, and ends.
+	measuring bool
 
 	// These fields describe the revision being read. The main field is 0 between scans.
 	main    int64
@@ -70,6 +76,8 @@ type collector struct {
 	bytes     int
 	revisions int
 	whole     int // number of collected events whose revision is complete
+	partial   int // number of events found in the revision being read
+	needs     int // memory for the next revision if it had to be measured, otherwise 0
 	full      bool
 	err       error // why the watcher's next event cannot be read; if set, the full field is also set
 }
@@ -105,9 +113,10 @@ func (h *Hub) nextPass() *pass {
 	if h.closed {
 		return nil
 	}
-	p := &pass{hub: h, view: h.cfg.Source(), chunk: h.cfg.WatcherBytes / 2, byWanted: map[wanted]*collector{}}
-	if h.isFull() {
-		p.chunk = h.cfg.WatcherBytes / 64 // the total limit has been reached, so use small responses
+	p := &pass{hub: h, view: h.cfg.Source(), byWanted: map[wanted]*collector{}}
+	p.chunk, p.maxBytes = h.watcherLimit()/2, h.passLimit()
+	if h.cfg.Memory.IsTight() {
+		p.chunk = min(p.chunk, largeBytes) // small responses are more likely to be paid for without waiting
 	}
 	compacted := max(h.compacted, p.view.CompactRevision())
 	h.fillLocked(p, compacted)
@@ -131,25 +140,26 @@ func (h *Hub) fillLocked(p *pass, compacted int64) {
 		switch {
 		case w.next < compacted:
 			h.cancelCompactedLocked(w, compacted)
+		case w.hasGrantLocked() && len(p.collectors) == 0:
+			p.grant, p.maxBytes = w.stream.grant, w.stream.grant.bytes
+			p.add(w)
+			return
+		case w.hasGrantLocked(): // it needs a pass of its own
 		case w.next > first+passWindow || w.next < first-passWindow:
-		case h.parkIfFullLocked(w):
+		case h.parkIfBlockedLocked(w):
 			h.toPausedLocked(w, w.next)
-		case !h.admits(w, int64(w.needs)):
-			h.toStarvedLocked(w)
 		default:
-			h.leaveLocked(w)
-			h.setStateLocked(w, scanning)
 			p.add(w)
 		}
 		w = following
 	}
 }
 
-// parkIfFullLocked parks w if its queue is full, and reports whether it did.
-func (h *Hub) parkIfFullLocked(w *watcher) bool {
+// parkIfBlockedLocked parks w if its queue is full or its stream is waiting for a grant, and reports whether it did.
+func (h *Hub) parkIfBlockedLocked(w *watcher) bool {
 	w.stream.mu.Lock()
 	defer w.stream.mu.Unlock()
-	if !w.stream.isFullLocked(w) {
+	if w.stream.grant == nil && !w.stream.isFullLocked(w) {
 		return false
 	}
 	w.stream.parkLocked(w)
@@ -157,6 +167,8 @@ func (h *Hub) parkIfFullLocked(w *watcher) bool {
 }
 
 func (p *pass) add(w *watcher) {
+	p.hub.leaveLocked(w)
+	p.hub.setStateLocked(w, scanning)
 	key := wanted{w.keys, w.interest, w.next}
 	l := &collector{w: w, next: w.next, source: p.byWanted[key]}
 	w.collector = l
@@ -195,7 +207,7 @@ func (p *pass) scan(from, to int64, limit int) (end int64, err error) {
 	})
 	if err != nil {
 		for _, l := range p.touched {
-			l.rollBack()
+			l.abandonRevision()
 		}
 		p.touched = p.touched[:0]
 		return max(from, p.main), err
@@ -205,7 +217,7 @@ func (p *pass) scan(from, to int64, limit int) (end int64, err error) {
 }
 
 func (p *pass) isDone() bool {
-	if p.open == 0 || p.events >= p.limit || p.matches >= passMatches || p.bytes >= passBytes {
+	if p.open == 0 || p.events >= p.limit || p.matches >= passMatches || p.bytes >= p.maxBytes || p.measuring {
 		return true
 	}
 	select {
@@ -231,7 +243,7 @@ func (p *pass) match(ev *base.Event) {
 			if l.full || ev.Rev.Main < l.next {
 				continue
 			}
-			if len(l.found)-l.whole == wideEvents {
+			if l.partial == wideEvents {
 				p.wide++
 				if p.wide > passWide {
 					p.stop(l)
@@ -246,24 +258,74 @@ func (p *pass) match(ev *base.Event) {
 				}
 				continue
 			}
-			if l.whole == len(l.found) {
-				p.touched = append(p.touched, l)
-			}
-			l.found = append(l.found, e)
-			l.bytes += responseBytes + e.bytes
-			p.matches++
+			p.collect(l, e)
 		}
 	}
-	p.bytes += shared.bytes()
+	if bytes := shared.bytes(); bytes > 0 && !p.measuring {
+		p.bytes += bodyBytes + bytes
+		p.charge()
+	}
 	for _, w := range p.stopped {
 		p.set.remove(w)
 	}
 	p.stopped = p.stopped[:0]
 }
 
+// collect adds an event of the current revision to a collector.
+func (p *pass) collect(l *collector, event *body) {
+	if l.partial == 0 {
+		p.touched = append(p.touched, l)
+	}
+	l.partial++
+	p.matches++
+	if p.measuring {
+		l.needs += event.size()
+		return
+	}
+	l.found = append(l.found, event)
+	l.bytes += responseBytes + event.bytes
+	p.bytes += eventBytes
+}
+
+// charge pays for the collected events. Up to the limit of a pass it does so whatever the pressure, so that history
+// can always be read. If there is no memory beyond that, it drops the current revision and starts measuring.
+func (p *pass) charge() {
+	h := p.hub
+	more := p.bytes - p.charged
+	if p.grant != nil {
+		more -= p.grant.bytes
+	}
+	if more < poolStep {
+		return
+	}
+	if p.charged+more <= h.passLimit() {
+		h.buffers.add(more)
+		p.charged += more
+		return
+	}
+	paid := h.buffers.tryAdd(more)
+	if paid {
+		p.charged += more
+		return
+	}
+	p.measuring = true
+	for _, l := range p.touched {
+		l.needs = sizeOf(l.found[l.whole:])
+		l.rollBack()
+	}
+}
+
+// sizeOf returns how much memory a pass needs to collect the given events for one watcher.
+func sizeOf(events []*body) (bytes int) {
+	for _, e := range events {
+		bytes += e.size()
+	}
+	return bytes
+}
+
 // stop ends a collector's response just before the current revision.
 func (p *pass) stop(l *collector) {
-	l.rollBack()
+	l.abandonRevision()
 	l.full, l.next = true, p.main
 	p.open--
 	p.stopped = append(p.stopped, l.w)
@@ -275,6 +337,12 @@ func (p *pass) endRevision() {
 		if l.full { // failed in this revision
 			continue
 		}
+		l.partial = 0
+		if p.measuring {
+			l.full, l.next = true, p.main
+			p.open--
+			continue
+		}
 		l.whole = len(l.found)
 		l.revisions++
 		if l.revisions >= maxResponseRevisions || l.bytes >= p.chunk {
@@ -284,6 +352,12 @@ func (p *pass) endRevision() {
 		}
 	}
 	p.touched = p.touched[:0]
+}
+
+// abandonRevision forgets the incomplete revision.
+func (l *collector) abandonRevision() {
+	l.rollBack()
+	l.partial, l.needs = 0, 0
 }
 
 // rollBack removes the events of the incomplete revision.
@@ -301,7 +375,7 @@ func (h *Hub) finishPass(p *pass, end int64, err error) {
 	h.mu.Lock()
 	defer h.unlock()
 	header := p.view.Revision()
-	if err == nil && end == header+1 && end <= h.matched && h.matched-end < gapRevisions && p.open > 0 {
+	if err == nil && end == header+1 && end <= h.matched && h.matched-end < gapRevisions && p.open > 0 && !p.measuring {
 		p.view.Release()
 		p.view, p.local = h.cfg.LocalSource(), true
 		header = p.view.Revision()
@@ -309,6 +383,10 @@ func (h *Hub) finishPass(p *pass, end int64, err error) {
 	}
 	compacted := max(h.compacted, p.view.CompactRevision())
 	p.view.Release()
+	h.buffers.add(-p.charged) // the events are charged again as they are queued
+	if p.grant != nil {
+		h.endGrantLocked(p.grant.w.stream)
+	}
 
 	for _, l := range p.collectors {
 		l.next, l.full, l.err = l.source.next, l.source.full, l.source.err
@@ -319,15 +397,19 @@ func (h *Hub) finishPass(p *pass, end int64, err error) {
 			l.w.keys = keySet{}
 			continue
 		}
-		if !p.queue(l.w, l.source, header) {
+		needs := p.queue(l.w, l.source, header)
+		if needs > 0 {
 			l.err = nil
-			h.toStarvedLocked(l.w)
+			h.starveLocked(l.w, needs)
 			continue
 		}
 		if !l.full && l.next <= end { // if l.next > end, the pass stopped before reaching this watcher
 			l.next, l.err = end, err
 		}
 		h.placeLocked(l, compacted)
+	}
+	if p.grant != nil { // no response has taken it over
+		p.grant.reservation.Close()
 	}
 	h.logUnreadable(p, end)
 }
@@ -344,7 +426,7 @@ func (h *Hub) placeLocked(l *collector, compacted int64) {
 		h.failLocked(w, l.err)
 	case w.next > h.matched:
 		h.toSyncedLocked(w)
-	case h.parkIfFullLocked(w):
+	case h.parkIfBlockedLocked(w):
 		h.toPausedLocked(w, w.next)
 	default:
 		h.toUnsyncedLocked(w, w.next)
@@ -368,30 +450,33 @@ func (h *Hub) logUnreadable(p *pass, end int64) {
 }
 
 // queue queues the collected events as one response. Watchers with the same events share the response, which
-// happens when they lose their connection together. It returns false if there is no memory for the response.
-func (p *pass) queue(w *watcher, l *collector, header int64) bool {
+// happens when they lose their connection together. If there is no memory for the watcher's next response, it returns
+// how much is needed.
+func (p *pass) queue(w *watcher, l *collector, header int64) (needs int) {
 	if len(l.found) == 0 {
-		return true
+		return l.needs
 	}
 	s := w.stream
 	switch {
 	case l.body != nil:
 	case p.last != nil && slices.Equal(p.last.found, l.found):
 		l.body = p.last.body
-	case !p.hub.admits(w, int64(l.bytes)):
-		w.needs = int32(min(l.bytes, math.MaxInt32))
-		return false
 	default:
 		l.body = join(l.found)
-		if l.body.chargedTo == nil {
-			l.body.chargedTo = s.client
+	}
+	p.last = l
+	if p.grant != nil {
+		p.hub.holdGranted(l.body, p.grant)
+		p.grant = nil
+	} else {
+		held := p.hub.hold(l.body, w)
+		if !held {
+			return sizeOf(l.found)
 		}
 	}
-	p.last, w.needs = l, 0
-	p.hub.hold(l.body, 1)
 	p.hub.queuedEvents.Add(uint64(len(l.found)))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.pushEventsLocked(w, l.body, header)
-	return true
+	return 0
 }

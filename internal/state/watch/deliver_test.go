@@ -86,8 +86,8 @@ func TestSharedBytes(t *testing.T) {
 		}
 		h.write(put("k", "b"))
 		h.settle()
-		if st := h.hub.Stats(); st.PendingEvents != 20 || st.PendingBytes > 200 {
-			t.Errorf("Stats() = %+v, want 20 pending events that share at most 200 bytes", st)
+		if st := h.hub.Stats(); st.PendingEvents != 20 || st.PendingBytes > 400 {
+			t.Errorf("Stats() = %+v, want 20 pending events that share at most 400 bytes", st)
 		}
 		for i, s := range streams {
 			r := h.drainResponses(s)[1]

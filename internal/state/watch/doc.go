@@ -18,15 +18,16 @@
 //     if there are many revisions. The header holds the last revision in the response.
 //   - When a stream is behind, the queued responses of a watcher are merged into one response.
 //   - A progress message is queued after all events up to its revision.
-//   - Memory is limited: Config has limits for the inbox, one watcher, one stream, and all streams.
-//     Beyond these limits a watcher reads history instead, so slow watchers lose no events. A revision is
-//     never split, so one response may exceed a limit. pressure.go bounds the excess, and may end streams
-//     whose clients do not read. client.go limits the watchers and unread control responses of a connection.
+//   - Streams, watchers and queued events are charged to the memory budget, and shared events count once. A watcher
+//     whose queue is full, or for whose events there is no memory, reads history instead, so it loses no events.
+//     A revision is never split, so a response can have any size; a large one waits for its turn to overdraw the
+//     budget. charges.go says who pays for what, and grant.go how watchers wait.
 //
 // # Out of scope
 //
 // The caller checks permissions before Create, and calls Reject if they are missing. It also adds the
-// member ID and term to response headers, and encodes the response around the events.
+// member ID and term to response headers, and encodes the response around the events. It keeps create requests
+// waiting while there is no memory for them, and closes the streams of clients that do not read.
 //
 // # States of a watcher
 //
@@ -43,7 +44,7 @@
 //	 +------------------------------------------ synced <--- Create, start 0
 //	              queue full                                 or in the future
 //
-// If there is no memory for its next response, an unsynced or scanning watcher is starved until memory is freed.
+// If there is no memory for its next response, a scanning watcher is starved until it has been granted memory.
 //
 // # Goroutines
 //
@@ -51,11 +52,12 @@
 //
 //	matcher             takes batches from the inbox, matches them and queues responses
 //	catch-up workers    read history for unsynced watchers; Config.Workers of them
-//	timekeeper          queues periodic progress messages; runs handlePressure
+//	timekeeper          queues periodic progress messages; bills streams; calls Owner.Retry
 //
 // # Locks
 //
-// Hub.mu is acquired before Stream.mu, and inbox.mu and ReadyList.mu are acquired last. Views are taken and
+// Hub.mu is acquired before Stream.mu, and inbox.mu and ReadyList.mu come after both. The locks of the pools
+// and of the memory budget are acquired last. Views are taken and
 // released with Hub.mu held, so a Source must not block. A method that may have queued something releases
 // Hub.mu with Hub.unlock, which notifies the ready lists.
 package watch

@@ -11,6 +11,8 @@ const fifoMinSlots = 2
 
 func (f *fifo[T]) len() int { return f.n }
 
+func (f *fifo[T]) cap() int { return len(f.buf) }
+
 func (f *fifo[T]) push(v T) {
 	if f.n == len(f.buf) {
 		f.grow()

@@ -70,7 +70,6 @@ func TestGatheringKeepsLimits(t *testing.T) {
 		"fragment": {MaxFragmentBytes: 1000},
 		"watcher":  {WatcherBytes: 16 << 10},
 		"stream":   {StreamBytes: 32 << 10},
-		"total":    {TotalBytes: 16 << 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, cfg, func(h *harness) {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/testing/fakeclock"
 )
@@ -24,15 +25,27 @@ type harness struct {
 	store *fakeStore
 	hub   *Hub
 	clock *fakeclock.Clock
+
+	accounts []*memory.Account // must be empty at the end
 }
 
 // inBubble runs f with a harness and closes the hub afterwards.
 func inBubble(t *testing.T, cfg Config, f func(h *harness)) {
 	t.Helper()
+	withBudget(t, cfg, 0, f)
+}
+
+// withBudget is like inBubble, with a running memory budget of the given size unless that is 0.
+func withBudget(t *testing.T, cfg Config, total int64, f func(h *harness)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		store := newFakeStore()
 		clk := fakeclock.New(time.Unix(1_700_000_000, 0))
 		cfg.Source, cfg.LocalSource, cfg.Clock = store.Acquire, store.AcquireLocal, clk
+		if total > 0 {
+			cfg.Memory = memory.New(memory.Config{Total: total, Clock: clk})
+			go cfg.Memory.Run(t.Context())
+		}
 		h := &harness{t: t, store: store, hub: NewHub(cfg), clock: clk}
 		h.hub.Start()
 		f(h)
@@ -41,14 +54,25 @@ func inBubble(t *testing.T, cfg Config, f func(h *harness)) {
 			t.Errorf("%d views were not released", n)
 		}
 		st := h.hub.Stats()
-		if n := h.hub.clientsBytes[ofWatchers].Load() + h.hub.clientsBytes[ofRequests].Load(); n != 0 ||
-			len(h.hub.clients) > 0 {
-			t.Errorf("after Close: %d clients hold %d bytes", len(h.hub.clients), n)
+		for i, a := range h.accounts {
+			if n := a.Held(); n != 0 {
+				t.Errorf("account %d holds %d bytes after Close, want 0", i, n)
+			}
+		}
+		if events, buffers := h.hub.events.used.Load(), h.hub.buffers.used.Load(); events != 0 || buffers != 0 {
+			t.Errorf("the pools hold %d bytes of events and %d of buffers after Close, want 0", events, buffers)
 		}
 		if st.Streams != 0 || st.Watchers != 0 || st.SlowWatchers != 0 || st.PendingEvents != 0 || st.PendingBytes != 0 {
 			t.Errorf("Stats() after Close = %+v, want no streams, watchers or pending events", st)
 		}
 	})
+}
+
+// account opens the account of a connection. The owner may be nil.
+func (h *harness) account(client string, owner memory.Owner) *memory.Account {
+	a := h.hub.cfg.Memory.Open(client, 0, owner)
+	h.accounts = append(h.accounts, a)
+	return a
 }
 
 // write applies one revision and publishes it.

@@ -15,6 +15,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/clock"
 	"keelson/internal/base/lockorder"
+	"keelson/internal/base/memory"
 )
 
 // ErrClosed is returned by Next and Take when the stream or the hub is closed.
@@ -32,18 +33,16 @@ type Config struct {
 	// Rand adds jitter to progress messages, and is used under the hub's lock. If it is nil, there is no jitter.
 	Rand *rand.Rand
 
+	// Memory is the budget that the streams' accounts belong to. The hub opens an account of its own for what the
+	// streams share. If Memory is nil, only the limits below apply. A small budget lowers the first three of them.
+	Memory *memory.Budget
+
 	// InboxBytes limits the size of the batches that have not been matched yet.
 	InboxBytes int
-	// WatcherBytes, StreamBytes and TotalBytes limit the events queued for one watcher, one stream
-	// and all streams. Bytes shared by several watchers count once for their stream and once for
-	// the total.
+	// WatcherBytes and StreamBytes limit the events queued for one watcher and for one stream. Bytes shared by
+	// several watchers count once for their stream.
 	WatcherBytes int
 	StreamBytes  int
-	TotalBytes   int64
-	// ClientsBytes limits the memory for all clients' watchers and, separately, for their queued control
-	// responses. One client may hold a quarter of it. Beyond the limit, create requests are rejected or
-	// IsOverLimit reports true.
-	ClientsBytes int64
 	// MaxFragmentBytes limits a fragment of a response.
 	MaxFragmentBytes int
 	// MaxControlResponses limits the control responses queued for a stream. At the limit, further requests wait.
@@ -63,8 +62,6 @@ const (
 	defaultInboxBytes          = 32 << 20
 	defaultWatcherBytes        = 1 << 20
 	defaultStreamBytes         = 16 << 20
-	defaultTotalBytes          = 256 << 20
-	defaultClientsBytes        = 1 << 30
 	defaultMaxFragmentBytes    = 2 << 20
 	defaultMaxControlResponses = 16 << 10
 	defaultProgressInterval    = 10 * time.Minute
@@ -83,12 +80,6 @@ func (c Config) withDefaults() Config {
 	orInt(&c.MaxFragmentBytes, defaultMaxFragmentBytes)
 	orInt(&c.MaxControlResponses, defaultMaxControlResponses)
 	orInt(&c.Workers, max(1, min(maxWorkers, runtime.GOMAXPROCS(0)/2)))
-	if c.TotalBytes == 0 {
-		c.TotalBytes = defaultTotalBytes
-	}
-	if c.ClientsBytes == 0 {
-		c.ClientsBytes = defaultClientsBytes
-	}
 	if c.ProgressInterval == 0 {
 		c.ProgressInterval = defaultProgressInterval
 	}
@@ -99,6 +90,18 @@ func (c Config) withDefaults() Config {
 		c.Logger = zap.NewNop()
 	}
 	return c
+}
+
+// The following limits shrink with the budget. The inbox and the passes are charged whatever the pressure, so together
+// they must fit into the tenth of the budget that lies between making everybody wait and closing connections.
+
+func (h *Hub) inboxLimit() int   { return h.scale(h.cfg.InboxBytes, 16) }
+func (h *Hub) passLimit() int    { return h.scale(passBytes, 64) }
+func (h *Hub) streamLimit() int  { return h.scale(h.cfg.StreamBytes, 8) }
+func (h *Hub) watcherLimit() int { return h.scale(h.cfg.WatcherBytes, 64) }
+
+func (h *Hub) scale(limit int, divisor uint64) int {
+	return int(min(uint64(limit), uint64(h.cfg.Memory.Total())/divisor))
 }
 
 // Hub delivers the applied changes of a member to its watch streams. Methods may be called from any
@@ -113,27 +116,34 @@ type Hub struct {
 	watchers     atomic.Int64
 	slowWatchers atomic.Int64
 	queuedEvents atomic.Uint64
-	queuedBytes  atomic.Int64              // size of the bodies that are queued or being sent, each counted once
-	clientsBytes [memoryKinds]atomic.Int64 // sums of client.bytes
+	grantedBytes atomic.Int64 // size of the bodies that grants pay for
+
+	// See charges.go.
+	account  *memory.Account // set once
+	events   pool            // the bodies that are queued or being sent, each counted once, minus the streams' bills
+	buffers  pool            // the inbox, and the events of rounds and passes that are not queued yet
+	mustBill atomic.Bool     // whether the timekeeper has to bill the streams
+	short    atomic.Bool     // whether memory for events has been short since the last bill
+	billedAt time.Time       // owned by the timekeeper
 
 	mu             lockorder.Mutex[lockorder.WatchHub]
 	unsyncedFilled sync.Cond // signaled when a watcher becomes unsynced and when the hub closes
 
 	// Guarded by mu.
-	closed               bool
-	matched              int64 // all events up to here are queued for synced watchers; only the matcher advances it
-	compacted            int64 // newest known compaction; -1 if none
-	streams              map[*Stream]struct{}
-	clients              map[any]*client
-	retriedAt, checkedAt time.Time   // see handlePressure
-	matching             matchSet    // the synced watchers, by key
-	synced               watcherList // the same watchers as in the matching field
-	unsynced             watcherList
-	paused               watcherList
-	starved              watcherList
-	progressAsked        []*Stream // streams waiting for the matcher to reach their askedAt revision
-	ticks                tickHeap
-	staged               []*ReadyList // lists to notify when the lock is released
+	closed        bool
+	matched       int64 // all events up to here are queued for synced watchers; only the matcher advances it
+	compacted     int64 // newest known compaction; -1 if none
+	streams       map[*Stream]struct{}
+	retrying      []*Stream // see RetryLater
+	retryAt       time.Time
+	matching      matchSet    // the synced watchers, by key
+	synced        watcherList // the same watchers as in the matching field
+	unsynced      watcherList
+	paused        watcherList
+	starved       watcherList
+	progressAsked []*Stream // streams waiting for the matcher to reach their askedAt revision
+	ticks         tickHeap
+	staged        []*ReadyList // lists to notify when the lock is released
 
 	ticksChanged chan struct{} // wakes the timekeeper; holds one token
 	round        round         // owned by the matcher
@@ -147,12 +157,15 @@ func NewHub(cfg Config) *Hub {
 		done:      make(chan struct{}),
 		compacted: -1,
 		streams:   make(map[*Stream]struct{}),
-		clients:   make(map[any]*client),
 
 		ticksChanged: make(chan struct{}, 1),
 	}
 	h.unsyncedFilled.L = &h.mu
-	h.inbox = newInbox(h.cfg.InboxBytes, &h.watchers)
+	h.account = cfg.Memory.Open(accountName, 0, nil)
+	h.account.Identify(accountName) // otherwise it would be anonymous while users are required
+	h.events = pool{budget: cfg.Memory, account: h.account, grew: h.eventsGrew}
+	h.buffers = pool{budget: cfg.Memory, account: h.account}
+	h.inbox = newInbox(&h.buffers, &h.watchers)
 	h.round.prevs.source = h.cfg.LocalSource
 	view := cfg.Source()
 	h.matched = view.Revision()
@@ -191,13 +204,14 @@ func (h *Hub) Close() {
 	h.unlock()
 	h.inbox.close()
 	h.tasks.Wait()
+	h.account.Close()
 }
 
 // Publish passes the next batch of applied changes to the hub. It never blocks. The hub retains the
 // events' bytes, which must not change. The store must already have published a view that includes the
 // batch. An empty batch with a higher revision means that the store was replaced by a snapshot, in
 // which case watchers continue from history.
-func (h *Hub) Publish(b base.Batch) { h.inbox.put(b) }
+func (h *Hub) Publish(b base.Batch) { h.inbox.put(b, h.inboxLimit()) }
 
 // Compacted cancels the watchers that still need history below rev. It never blocks.
 func (h *Hub) Compacted(rev int64) { h.inbox.putCompacted(rev) }
@@ -208,19 +222,20 @@ type Stats struct {
 	Watchers      int64
 	SlowWatchers  int64  // watchers that are not synced
 	PendingEvents int64  // events currently queued, counted once per receiver
-	PendingBytes  int64  // size of the queued responses
+	PendingBytes  int64  // memory used by the queued responses
 	InboxBytes    int64  // bytes published but not matched yet
 	QueuedEvents  uint64 // events queued since startup, counted once per receiver
 }
 
 // Stats returns the current counters. They are not read atomically.
 func (h *Hub) Stats() Stats {
-	pending := 0
+	pending, billed := 0, 0
 	h.mu.Lock()
 	streams := len(h.streams)
 	for s := range h.streams {
 		s.mu.Lock()
 		pending += s.pendingEvents
+		billed += s.billed
 		s.mu.Unlock()
 	}
 	h.mu.Unlock()
@@ -229,7 +244,7 @@ func (h *Hub) Stats() Stats {
 		Watchers:      h.watchers.Load(),
 		SlowWatchers:  h.slowWatchers.Load(),
 		PendingEvents: int64(pending),
-		PendingBytes:  h.queuedBytes.Load(),
+		PendingBytes:  max(0, h.events.used.Load()+int64(billed)) + h.grantedBytes.Load(),
 		InboxBytes:    int64(h.inbox.queuedBytes()),
 		QueuedEvents:  h.queuedEvents.Load(),
 	}

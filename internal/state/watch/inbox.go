@@ -14,7 +14,7 @@ const eventOverheadBytes = 96
 // batches are dropped. The matcher notices the missing revisions, and watchers read them from
 // history. The newest batch always stays.
 type inbox struct {
-	limitBytes int // set once
+	pool *pool // set once
 
 	published atomic.Int64  // revision of the newest batch
 	watchers  *atomic.Int64 // number of watchers; while it is 0 batches are skipped
@@ -24,6 +24,7 @@ type inbox struct {
 		filled    sync.Cond // signaled when the batches, compacted or closed field changes
 		batches   fifo[sizedBatch]
 		bytes     int
+		charged   int   // the part of bytes that the pool counts
 		compacted int64 // newest compaction not yet taken; 0 if none
 		skipped   int64 // newest revision skipped because there were no watchers
 		closed    bool
@@ -38,15 +39,15 @@ type sizedBatch struct {
 // inboxKeepSlots is the largest buffer that the empty queue keeps.
 const inboxKeepSlots = 1024
 
-func newInbox(limitBytes int, watchers *atomic.Int64) *inbox {
-	q := &inbox{limitBytes: limitBytes, watchers: watchers}
+func newInbox(p *pool, watchers *atomic.Int64) *inbox {
+	q := &inbox{pool: p, watchers: watchers}
 	q.mu.filled.L = &q.mu.Mutex
 	return q
 }
 
 // put appends b without ever waiting for the matcher. If there are no watchers, it skips b. This is safe
 // because a new watcher is counted before it checks which revisions were skipped.
-func (q *inbox) put(b base.Batch) {
+func (q *inbox) put(b base.Batch, limitBytes int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.mu.closed {
@@ -63,14 +64,26 @@ func (q *inbox) put(b base.Batch) {
 	}
 	q.mu.batches.push(sizedBatch{b, size})
 	q.mu.bytes += size
-	for q.mu.bytes > q.limitBytes && q.mu.batches.len() > 1 {
+	for q.mu.bytes > limitBytes && q.mu.batches.len() > 1 {
 		q.mu.bytes -= q.mu.batches.front().bytes
 		q.mu.batches.pop(inboxKeepSlots)
 	}
+	// A single batch beyond the limit is not charged. It is the applier's memory, and no client could free it.
+	q.chargeLocked(min(q.mu.bytes, limitBytes))
 	if b.Revision > q.published.Load() {
 		q.published.Store(b.Revision)
 	}
 	q.mu.filled.Signal()
+}
+
+// chargeLocked sets how many bytes the pool counts for the inbox. It ignores small changes, so that a matcher
+// that keeps up causes no work.
+func (q *inbox) chargeLocked(bytes int) {
+	bytes -= bytes % poolStep
+	if bytes != q.mu.charged {
+		q.pool.add(bytes - q.mu.charged)
+		q.mu.charged = bytes
+	}
 }
 
 func (q *inbox) putCompacted(rev int64) {
@@ -97,6 +110,7 @@ func (q *inbox) take() (b base.Batch, compacted int64, ok bool) {
 		b = front.Batch
 		q.mu.bytes -= front.bytes
 		q.mu.batches.pop(inboxKeepSlots)
+		q.chargeLocked(min(q.mu.bytes, q.mu.charged))
 	}
 	return b, compacted, true
 }
@@ -106,6 +120,7 @@ func (q *inbox) close() {
 	defer q.mu.Unlock()
 	q.mu.closed = true
 	q.mu.batches = fifo[sizedBatch]{}
+	q.chargeLocked(0)
 	q.mu.filled.Broadcast()
 }
 

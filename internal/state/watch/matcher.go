@@ -38,7 +38,7 @@ func (h *Hub) matchBatch(b base.Batch) {
 func (h *Hub) matchSomeLocked(events []base.Event) []base.Event {
 	r := &h.round
 	r.upTo = h.matched
-	limit := min(roundBytes, h.cfg.WatcherBytes/2)
+	limit := min(roundBytes, h.watcherLimit()/2)
 	for revisions := 0; len(events) > 0; revisions++ {
 		main := events[0].Rev.Main
 		n := 1
@@ -62,6 +62,10 @@ func (h *Hub) matchSomeLocked(events []base.Event) []base.Event {
 			break
 		}
 	}
+	if r.charged > 0 { // the events are charged again as they are queued
+		h.buffers.add(-r.charged)
+		r.charged = 0
+	}
 	h.queueFoundLocked()
 	h.matched = r.upTo
 	r.reset()
@@ -84,8 +88,12 @@ func (h *Hub) jumpLocked(rev int64) {
 // findLocked finds the groups that want the events of one revision.
 func (h *Hub) findLocked(main int64, events []base.Event) {
 	r := &h.round
+	fits := true
 	for i := range events {
 		ev := &events[i]
+		if i > 0 && fits {
+			fits = h.chargeRoundLocked()
+		}
 		r.groups = h.matching.appendMatches(r.groups[:0], ev.Key)
 		r.cost += 1 + len(r.groups)
 		var shared sharedEvent
@@ -101,6 +109,10 @@ func (h *Hub) findLocked(main int64, events []base.Event) {
 			if c.failedAt != 0 {
 				continue
 			}
+			if !fits {
+				r.fail(c, main)
+				continue
+			}
 			e, err := shared.forInterest(g.interest, ev, &r.prevs)
 			if err != nil {
 				r.fail(c, main)
@@ -108,8 +120,26 @@ func (h *Hub) findLocked(main int64, events []base.Event) {
 			}
 			r.append(c, e, main)
 		}
-		r.bytes += shared.bytes()
+		if bytes := shared.bytes(); bytes > 0 {
+			r.bytes += bytes
+			r.encoded++
+		}
 	}
+}
+
+// chargeRoundLocked charges the events that the round has encoded so far, and reports whether there was memory for
+// them. Only a large revision takes a round far beyond roundBytes. With previous values it can have any size.
+func (h *Hub) chargeRoundLocked() bool {
+	r := &h.round
+	more := r.size() - r.charged
+	if more < 2*roundBytes {
+		return true
+	}
+	ok := h.buffers.tryAdd(more)
+	if ok {
+		r.charged += more
+	}
+	return ok
 }
 
 // shedLocked makes the watchers of a group unsynced at the given revision, which the round is matching.
@@ -148,7 +178,11 @@ func (h *Hub) queueChainLocked(c *chain) {
 	b := r.bodyOf(c)
 	first, header := r.links[c.first-1].main, r.links[c.last-1].main
 	watchers := c.group.watchers
-	h.hold(b, int32(len(watchers)))
+	held := h.hold(b, watchers...)
+	if !held {
+		h.leaveToHistoryLocked(c.group, first, header)
+		return
+	}
 	queued := 0
 	var s *Stream
 	for _, w := range watchers {
@@ -184,6 +218,16 @@ func (h *Hub) queueChainLocked(c *chain) {
 	r.full, r.late = r.full[:0], r.late[:0]
 }
 
+// leaveToHistoryLocked unsyncs the watchers of a group that want events of the given revisions, for which there is
+// no memory.
+func (h *Hub) leaveToHistoryLocked(g *group, first, last int64) {
+	for i := len(g.watchers) - 1; i >= 0; i-- { // backwards, because watchers are removed
+		if w := g.watchers[i]; w.next <= last {
+			h.toUnsyncedLocked(w, max(w.next, first))
+		}
+	}
+}
+
 // queueLateLocked queues the part of a group's response that starts at w.next. It is used for a watcher that
 // starts at a future revision, or that has moved ahead of the matcher by reading history.
 func (h *Hub) queueLateLocked(w *watcher, first int32, header int64) {
@@ -199,8 +243,14 @@ func (h *Hub) queueLateLocked(w *watcher, first int32, header int64) {
 		h.toPausedLocked(w, h.round.links[first-1].main)
 		return
 	}
+	s.mu.Unlock()
 	b := h.round.bodyFrom(first)
-	h.hold(b, 1)
+	held := h.hold(b, w)
+	if !held {
+		h.toUnsyncedLocked(w, h.round.links[first-1].main)
+		return
+	}
+	s.mu.Lock()
 	s.pushEventsLocked(w, b, header)
 	s.mu.Unlock()
 	h.queuedEvents.Add(uint64(len(b.events)))
@@ -210,12 +260,7 @@ func (h *Hub) queueLateLocked(w *watcher, first int32, header int64) {
 // catch-up pass then fetches the event's previous value from another member, or cancels the watchers.
 // The round contains no events after the failed revision.
 func (h *Hub) failChainLocked(c *chain) {
-	g := c.group
-	for i := len(g.watchers) - 1; i >= 0; i-- { // backwards, because watchers are removed
-		if w := g.watchers[i]; w.next <= c.failedAt {
-			h.toUnsyncedLocked(w, c.failedAt)
-		}
-	}
+	h.leaveToHistoryLocked(c.group, c.failedAt, c.failedAt)
 }
 
 // applyCompaction cancels the watchers that are waiting for history below rev. Watchers in a pass have a view

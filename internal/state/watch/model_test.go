@@ -8,7 +8,6 @@ import (
 	"runtime"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
+	"keelson/internal/base/memory"
 	"keelson/internal/testing/fakeclock"
 )
 
@@ -42,8 +42,6 @@ type model struct {
 	seed  uint64
 	store *fakeStore
 	hub   *Hub
-
-	created atomic.Int64 // total number of watchers requested
 }
 
 func runModel(t *testing.T, seed uint64) {
@@ -56,12 +54,16 @@ func runModel(t *testing.T, seed uint64) {
 		InboxBytes:          1 << (8 + rng.IntN(14)),
 		WatcherBytes:        1 << (7 + rng.IntN(10)),
 		StreamBytes:         1 << (8 + rng.IntN(12)),
-		TotalBytes:          1 << (9 + rng.IntN(14)),
 		MaxFragmentBytes:    100 + rng.IntN(2000),
 		MaxControlResponses: 4 + rng.IntN(100),
 		ProgressInterval:    time.Second,
 		Workers:             1 + rng.IntN(3),
 	}
+	// Most budgets are so small that events often have to wait for the overdraft.
+	cfg.Memory = memory.New(memory.Config{Total: 1 << (12 + rng.IntN(12)), Clock: clk})
+	ctx, stopBudget := context.WithCancel(t.Context())
+	go cfg.Memory.Run(ctx)
+	accounts := []*memory.Account{cfg.Memory.Open("a", 0, nil), cfg.Memory.Open("b", 0, nil)}
 	m := &model{t: t, seed: seed, store: store, hub: NewHub(cfg)}
 	m.hub.Start()
 
@@ -72,10 +74,10 @@ func runModel(t *testing.T, seed uint64) {
 	for i := range 2 + rng.IntN(6) {
 		s := &modelStream{model: m, watchers: map[int64]*modelWatcher{}, slow: rng.IntN(3) == 0}
 		if rng.IntN(2) == 0 {
-			s.s = m.hub.NewStream(nil)
+			s.s = m.hub.NewStream(accounts[i%2])
 			clients.Go(func() { s.receive() })
 		} else {
-			s.s = m.hub.NewServedStream(list, s, i%2)
+			s.s = m.hub.NewServedStream(list, s, accounts[i%2])
 			clients.Go(func() { s.ask() })
 		}
 		streams = append(streams, s)
@@ -103,6 +105,10 @@ func runModel(t *testing.T, seed uint64) {
 		s.check(final)
 	}
 	m.hub.Close()
+	stopBudget()
+	if held := accounts[0].Held() + accounts[1].Held() + m.hub.events.used.Load(); held != 0 {
+		t.Errorf("seed %d: %d bytes are charged after Close, want 0", seed, held)
+	}
 	if st := m.hub.Stats(); st.Watchers != 0 || st.Streams != 0 || st.SlowWatchers != 0 || st.PendingBytes != 0 ||
 		st.PendingEvents != 0 {
 		t.Errorf("seed %d: Stats() after Close = %+v, want no streams, watchers or pending events", seed, st)
@@ -175,15 +181,9 @@ func (m *model) write(rng *rand.Rand, clk *fakeclock.Clock, n int) {
 	}
 }
 
-// checkBounds checks the queues against their budget, which is the total limit plus one overshooting
-// response per watcher. The batches in this test are under four kilobytes and are encoded at most twice.
+// checkBounds checks the inbox against its limit.
 func (m *model) checkBounds() {
 	st, cfg := m.hub.Stats(), m.hub.cfg
-	watchers := m.created.Load() // responses queued for a canceled watcher stay queued
-	limit := cfg.TotalBytes + watchers*int64(cfg.WatcherBytes/2+8192)
-	if st.PendingBytes > limit {
-		m.t.Errorf("seed %d: %d bytes queued, the bound for %d watchers is %d", m.seed, st.PendingBytes, watchers, limit)
-	}
 	if st.InboxBytes > int64(cfg.InboxBytes) && st.InboxBytes > 16<<10 { // one batch always fits
 		m.t.Errorf("seed %d: the inbox holds %d bytes, want at most %d", m.seed, st.InboxBytes, cfg.InboxBytes)
 	}
@@ -250,7 +250,6 @@ func (s *modelStream) request(rng *rand.Rand, stop chan struct{}) {
 			s.mu.Lock()
 			s.creates = append(s.creates, &modelWatcher{req: req})
 			s.mu.Unlock()
-			s.model.created.Add(1)
 			s.s.Create(req)
 		case k < 7:
 			s.mu.Lock()
@@ -366,8 +365,8 @@ func (m *model) serve(l *ReadyList, rng *rand.Rand) {
 	}
 }
 
-// Stalled implements Owner. The model's streams are slow on purpose, so they keep running.
-func (*modelStream) Stalled() {}
+// Retry implements Owner.
+func (*modelStream) Retry(time.Time) {}
 
 // ask requests progress in the same way as the receive method, for a stream that the serve method handles.
 func (s *modelStream) ask() {

@@ -1,5 +1,7 @@
 package watch
 
+import "keelson/internal/base/memory"
+
 // queuedResponse is an element of a stream's queue, holding either events or a control response. It
 // holds neither if its events were merged into an earlier response.
 type queuedResponse struct {
@@ -17,13 +19,22 @@ const responseBytes = 40
 // queueKeepSlots is the buffer size that an empty queue keeps, or two slots per watcher if that is more.
 const queueKeepSlots = 4
 
+func (s *Stream) keepSlotsLocked() int { return max(queueKeepSlots, 2*s.population) }
+
 // isFullLocked reports whether w has to wait. Each condition implies that something is queued whose removal
-// will end the wait: w's own events for the first and third conditions, and the stream's events for the second.
+// will end the wait.
 func (s *Stream) isFullLocked(w *watcher) bool {
-	cfg := &s.hub.cfg
-	return w.pendingBytes >= cfg.WatcherBytes ||
-		s.pendingBytes >= cfg.StreamBytes ||
-		w.pendingBytes > 0 && s.hub.isFull()
+	h := s.hub
+	switch {
+	case s.queue.len() == 0:
+		return false
+	case w.pendingBytes >= h.watcherLimit(), s.pendingBytes >= h.streamLimit():
+		return true
+	case s.queue.len() == s.queue.cap() && !s.mayGrowQueueLocked():
+		return true
+	}
+	// Queued events are only a cache of history, so a client under pressure gets no more than one round ahead.
+	return s.pendingBytes >= roundBytes && h.short.Load() && s.account.Pressure() != memory.None
 }
 
 // pushEventsLocked queues b for w. The caller must have counted the response with Hub.hold, and must hold
@@ -35,7 +46,11 @@ func (s *Stream) pushEventsLocked(w *watcher, b *body, header int64) {
 		s.lastPushed = b
 	}
 	s.linkLocked(w)
+	grows := s.queue.len() == s.queue.cap()
 	s.queue.push(queuedResponse{w: w, body: b, header: header, charge: int32(charge)})
+	if grows {
+		s.chargeQueueLocked()
+	}
 	s.pendingBytes += charge
 	s.pendingEvents += len(b.events)
 	w.pendingBytes += responseBytes + b.bytes
@@ -55,7 +70,8 @@ func (s *Stream) pushControlLocked(w *watcher, r Response) {
 	}
 	s.queue.push(queuedResponse{w: w, control: &r})
 	s.controls++
-	s.chargeLocked(ofRequests, r.controlBytes())
+	s.chargeLocked(r.controlBytes())
+	s.chargeQueueLocked()
 	s.sinceControl = 0
 	s.readyLocked()
 }
@@ -83,7 +99,7 @@ func (s *Stream) dropFrontLocked() {
 	e := s.queue.front()
 	if e.control != nil {
 		s.controls--
-		s.chargeLocked(ofRequests, -e.control.controlBytes())
+		s.chargeLocked(-e.control.controlBytes())
 		if e.w != nil {
 			e.w.progressQueued = false
 		}
@@ -100,8 +116,11 @@ func (s *Stream) dropFrontLocked() {
 			break
 		}
 		s.pendingBytes -= int(e.charge)
-		s.queue.pop(max(queueKeepSlots, 2*s.population))
+		s.queue.pop(s.keepSlotsLocked())
 		s.taken++
+	}
+	if s.queue.len() == 0 && s.queueCharge > 0 {
+		s.chargeQueueLocked()
 	}
 }
 
@@ -129,17 +148,26 @@ func (s *Stream) waitForCapacity() {
 	}
 }
 
+// fewControls is how many control responses may be queued for a client that is under pressure.
+const fewControls = 16
+
 // HasSpace reports whether another request may be passed to a stream with a ReadyList. The methods of
-// such a stream never wait, so if it returns false the caller must keep the request for later. The hub's
-// own messages may exceed the limit by one per watcher.
+// such a stream never wait, so if it returns false the caller must keep the request until responses have been taken.
+// The hub's own messages may exceed the limit by one per watcher.
 func (s *Stream) HasSpace() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.controls < s.hub.cfg.MaxControlResponses || s.closed
+	if s.controls >= s.hub.cfg.MaxControlResponses {
+		return false
+	}
+	return s.controls < fewControls || s.account.Pressure() == memory.None
 }
 
 // parkLocked adds w to the watchers that wait for the queue to drain.
 func (s *Stream) parkLocked(w *watcher) {
+	if len(s.parked) == 0 {
+		s.recheckAt = s.taken + int64(s.queue.len())
+	}
 	w.parkedSlot = int32(len(s.parked))
 	s.parked = append(s.parked, w)
 }
@@ -168,8 +196,11 @@ func (s *Stream) unpark(w *watcher) {
 // and appends them to the given slice. The pendingBefore argument is the stream's previous pendingBytes. Half of
 // the limit must be free before a watcher is unparked, so that a catch-up pass is worthwhile.
 func (s *Stream) drainedLocked(out []*watcher, w *watcher, pendingBefore int) []*watcher {
-	streamLow := s.hub.cfg.StreamBytes / 2
-	if len(s.parked) == 0 || s.pendingBytes > streamLow {
+	if len(s.parked) == 0 {
+		return out
+	}
+	streamLow := s.hub.streamLimit() / 2
+	if s.pendingBytes > streamLow {
 		return out
 	}
 	if pendingBefore <= streamLow {
@@ -179,7 +210,21 @@ func (s *Stream) drainedLocked(out []*watcher, w *watcher, pendingBefore int) []
 		}
 		return out
 	}
-	// The stream has just dropped to half of its limit, so check all parked watchers.
+	return s.unparkAllLocked(out) // the stream has just dropped to half of its limit
+}
+
+// recheckLocked checks all parked watchers once the responses that were queued ahead of them have been taken. This
+// finds the watchers that were parked for lack of memory, and not at one of the limits.
+func (s *Stream) recheckLocked(out []*watcher) []*watcher {
+	if s.taken < s.recheckAt || s.pendingBytes > s.hub.streamLimit()/2 {
+		return out
+	}
+	s.recheckAt = s.taken + int64(s.queue.len())
+	return s.unparkAllLocked(out)
+}
+
+// unparkAllLocked unparks the watchers that are well below their own limit, and appends them to the given slice.
+func (s *Stream) unparkAllLocked(out []*watcher) []*watcher {
 	for i := len(s.parked) - 1; i >= 0; i-- {
 		if p := s.parked[i]; s.hasCapacityLocked(p) {
 			s.unparkLocked(p)
@@ -191,5 +236,5 @@ func (s *Stream) drainedLocked(out []*watcher, w *watcher, pendingBefore int) []
 
 // hasCapacityLocked reports whether half of w's own limit is free.
 func (s *Stream) hasCapacityLocked(w *watcher) bool {
-	return w.pendingBytes <= s.hub.cfg.WatcherBytes/2
+	return w.pendingBytes <= s.hub.watcherLimit()/2
 }

@@ -35,7 +35,9 @@ type round struct {
 	upTo    int64 // revision that the round has reached
 	bytes   int
 	cost    int
-	broken  bool // a previous value could not be read, so the round ends with this revision
+	encoded int  // events that were encoded
+	charged int  // what Hub.buffers counts for the round
+	broken  bool // an event could not be encoded, so the round ends with this revision
 	groups  []*group
 	links   []link
 	touched []chain // groups with events, in the order of their first event
@@ -71,6 +73,9 @@ type joined struct {
 	body  *body
 	chain int32
 }
+
+// size returns how much memory the round's events use. A link also stands for the event's place in a response.
+func (r *round) size() int { return r.bytes + r.encoded*bodyBytes + len(r.links)*2*eventBytes }
 
 // chainOf returns the chain for g, creating it if necessary. The result is valid until the next call.
 func (r *round) chainOf(g *group) *chain {
@@ -182,6 +187,6 @@ func (r *round) reset() {
 	clear(r.parts)
 	clear(r.bodies)
 	r.groups, r.links, r.touched, r.parts = r.groups[:0], r.links[:0], r.touched[:0], r.parts[:0]
-	r.bytes, r.cost, r.broken = 0, 0, false
+	r.bytes, r.cost, r.encoded, r.broken = 0, 0, 0, false
 	r.prevs.release()
 }

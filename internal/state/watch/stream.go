@@ -7,13 +7,13 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
+	"keelson/internal/base/memory"
 )
 
 // Reasons for rejecting a create request. Clients receive them as cancel_reason.
 const (
 	reasonEmptyRange  = "mvcc: watcher range is empty"
 	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
-	reasonTooMany     = "etcdserver: too many watchers on this connection, or on this member"
 )
 
 // noWatchID is the watch ID used in responses that do not belong to any watcher, and in progress messages
@@ -43,7 +43,7 @@ type Stream struct {
 	interval time.Duration // between progress ticks, jitter included
 	served   *ReadyList    // nil if responses are taken with Next
 	owner    Owner         // nil without a ReadyList
-	client   *client
+	account  *memory.Account
 	notify   chan struct{} // wakes Next; holds one token
 
 	// Guarded by Hub.mu.
@@ -56,6 +56,7 @@ type Stream struct {
 	notifiers []*watcher // watchers that want periodic progress; canceled watchers are removed at each tick
 	tickAt    time.Time  // time of the next progress tick
 	tickSlot  int        // index in Hub.ticks plus one, or 0 if the stream has no ticks
+	grant     *grant     // memory that a watcher is waiting for or reading with, or nil
 
 	notFull sync.Cond // signaled when the controls count falls below the limit, and by Close
 
@@ -72,40 +73,40 @@ type Stream struct {
 	lastPushed    *body   // body of the last response; its bytes are counted already
 	sinceControl  int     // number of responses queued since the last control response
 	population    int     // number of watchers, for the size of the queue's buffer
-	taken, sent   int64   // number of responses that have left the queue, and that are known to be sent
+	taken         int64   // number of responses that have left the queue
+	billed        int     // the stream's part of the queued events, as charged to its account
+	queueCharge   int     // the part of the charged field that is for the queue's buffer
 	sending       []*body // bodies of the Shared responses that were taken most recently
 
-	controls      int              // control responses in queue
-	parked        []*watcher       // paused watchers
-	charged       [memoryKinds]int // this stream's share of client.bytes
-	queuedAtCheck int64            // see checkStalled
+	controls  int        // control responses in queue
+	parked    []*watcher // paused watchers
+	recheckAt int64      // value of the taken field at which all parked watchers are checked
+	charged   int        // what the account is charged for the stream, apart from the billed field and grants
 }
 
-// NewStream opens a stream whose responses are taken with Next. Streams with equal client values share
-// one client's limits; a nil client shares them with no other stream.
-func (h *Hub) NewStream(client any) *Stream {
-	return h.open(&Stream{notify: make(chan struct{}, 1)}, client)
+// NewStream opens a stream whose responses are taken with Next. The stream and its watchers are charged to
+// the account, which may be nil.
+func (h *Hub) NewStream(account *memory.Account) *Stream {
+	return h.open(&Stream{notify: make(chan struct{}, 1), account: account})
 }
 
-// Owner sends the responses of a stream with a ReadyList.
+// Owner passes on the requests of a stream with a ReadyList, and sends its responses.
 type Owner interface {
-	// Stalled is called when memory is short and the stream has not sent its queued responses for a
-	// minute. The owner should end the stream unless its client is still reading. Stalled must not
-	// block; it is called from a single goroutine with no lock held. Streams without an owner are
-	// closed instead.
-	Stalled()
+	// Retry is called after Stream.RetryLater, with the time on the hub's clock and with no lock held. It must not
+	// block, and may be called after the stream was closed.
+	Retry(now time.Time)
 }
 
 // NewServedStream is like NewStream, but responses are taken with Take. The given ReadyList returns the stream
 // whenever there is something to take.
-func (h *Hub) NewServedStream(l *ReadyList, owner Owner, client any) *Stream {
-	return h.open(&Stream{served: l, owner: owner}, client)
+func (h *Hub) NewServedStream(l *ReadyList, owner Owner, account *memory.Account) *Stream {
+	return h.open(&Stream{served: l, owner: owner, account: account})
 }
 
 // Owner returns the owner given to NewServedStream.
 func (s *Stream) Owner() Owner { return s.owner }
 
-func (h *Hub) open(s *Stream, client any) *Stream {
+func (h *Hub) open(s *Stream) *Stream {
 	s.hub, s.born, s.interval = h, h.cfg.Clock.Now(), h.cfg.ProgressInterval
 	s.notFull.L = &s.mu
 	h.mu.Lock()
@@ -113,7 +114,8 @@ func (h *Hub) open(s *Stream, client any) *Stream {
 	if jitter := int64(s.interval / 10); h.cfg.Rand != nil && jitter > 0 {
 		s.interval += time.Duration(h.cfg.Rand.Int64N(jitter))
 	}
-	h.streams[s], s.client = struct{}{}, h.clientLocked(client)
+	h.streams[s] = struct{}{}
+	s.charge(streamBytes)
 	if h.closed {
 		h.closeStreamLocked(s)
 	}
@@ -123,6 +125,9 @@ func (h *Hub) open(s *Stream, client any) *Stream {
 // Create adds a watcher or rejects the request, and queues one response. If StartRev is negative, call
 // it before checking permissions. It blocks while too many control responses are queued, unless the
 // stream has a ReadyList; see HasSpace.
+//
+// The watcher is charged whatever the pressure. If the client decides how many watchers the stream has, the caller
+// must first wait until the account can grow by req.Bytes.
 func (s *Stream) Create(req CreateRequest) {
 	h := s.hub
 	s.waitForCapacity()
@@ -180,9 +185,6 @@ func (s *Stream) rejectionLocked(req CreateRequest) string {
 	if w := s.watchers.get(req.WatchID); req.WatchID != 0 && w != nil && w.state != canceled {
 		return reasonDuplicateID
 	}
-	if !s.fits(ofWatchers, req.bytes()) {
-		return reasonTooMany
-	}
 	return ""
 }
 
@@ -220,7 +222,7 @@ func (s *Stream) newWatcherLocked(req CreateRequest, revision int64) *watcher {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.population = s.watchers.len()
-	s.chargeLocked(ofWatchers, req.bytes())
+	s.chargeLocked(req.Bytes())
 	return w
 }
 
@@ -236,7 +238,7 @@ func (s *Stream) appendLocked(list []*watcher, w *watcher) []*watcher {
 // removeLocked forgets the id of a canceled watcher.
 func (s *Stream) removeLocked(id int64) {
 	s.watchers.remove(id)
-	s.charge(ofWatchers, -watcherBytes)
+	s.charge(-watcherBytes)
 }
 
 func (r *CreateRequest) interest() (i interest) {
@@ -256,7 +258,7 @@ func rejected(reason string, revision int64) Response {
 	return Response{WatchID: noWatchID, Created: true, Canceled: true, CancelReason: reason, HeaderRevision: revision}
 }
 
-// Reject queues the response to a create request that the caller has rejected for lack of permission.
+// Reject queues the response to a create request that the caller has rejected.
 func (s *Stream) Reject(reason string) {
 	s.waitForCapacity()
 	s.hub.mu.Lock()
@@ -285,6 +287,13 @@ func (s *Stream) Cancel(id int64) {
 	s.pushControl(Response{WatchID: id, Canceled: true, HeaderRevision: revision})
 }
 
+// HasWatcher reports whether Cancel would find a watcher with the given id.
+func (s *Stream) HasWatcher(id int64) bool {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	return s.watchers.get(id) != nil
+}
+
 // Close closes the stream and frees its queue. It may be called more than once.
 func (s *Stream) Close() {
 	s.hub.mu.Lock()
@@ -302,6 +311,7 @@ func (h *Hub) closeStreamLocked(s *Stream) {
 	h.stopTicksLocked(s)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.chargeLocked(-s.charged)
 	s.closed = true
 	for s.queue.len() > 0 {
 		b := s.queue.front().body
@@ -311,7 +321,12 @@ func (h *Hub) closeStreamLocked(s *Stream) {
 		}
 	}
 	s.sentLocked()
-	h.releaseClientLocked(s)
+	s.moveToStream(-s.billed)
+	s.billed = 0
+	if len(h.streams) == 0 {
+		h.events.settle(0)
+		h.buffers.settle(0)
+	}
 	s.notified = false
 	s.readyLocked()
 	s.notFull.Broadcast()

@@ -11,6 +11,9 @@ const (
 	// fragmentOverheadBytes is an upper bound on the size of an encoded WatchResponse without its events.
 	fragmentOverheadBytes = 64
 
+	// largeBytes is the minimum size at which a response is marked as Shared.
+	largeBytes = 16 << 10
+
 	maxInt = math.MaxInt
 )
 
@@ -32,7 +35,7 @@ func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err err
 	taken := bodyRun{hub: s.hub}
 	bytes := 0
 	s.mu.Lock()
-	if s.sent != s.taken {
+	if len(s.sending) > 0 {
 		s.sentLocked()
 	}
 	for n < len(dst) && bytes < limitBytes && s.queue.len() > 0 {
@@ -63,19 +66,35 @@ func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err err
 		}
 		w.sentSinceTick = true
 	}
+	if len(s.parked) > 0 {
+		resumed = s.recheckLocked(resumed)
+	}
 	more = s.queue.len() > 0 || len(s.sending) > 0
+	refund := 0
 	if !more {
-		s.notified, s.sent = false, s.taken
+		s.notified = false
+		refund, s.billed = s.billed, 0
 	}
 	if n == 0 && s.closed {
 		err = ErrClosed
 	}
 	s.mu.Unlock()
 	taken.end()
+	if refund > 0 {
+		s.moveToStream(-refund)
+	}
 	if len(resumed) > 0 {
 		s.hub.resume(resumed)
 	}
 	return n, more, err
+}
+
+// sentLocked releases the responses from earlier calls to the take method, which have now been sent.
+func (s *Stream) sentLocked() {
+	for _, b := range s.sending {
+		s.hub.drop(b, 1)
+	}
+	s.sending = nil
 }
 
 // takeEventsLocked takes the front response, or a fragment of it. It reports whether the response has now

@@ -14,12 +14,11 @@ import (
 
 // owner records what happens to a stream.
 type owner struct {
-	name    string
-	lines   []string
-	stalled bool
+	name  string
+	lines []string
 }
 
-func (o *owner) Stalled() { o.stalled = true }
+func (*owner) Retry(time.Time) {}
 
 // serve drains the streams that the ready list l returns, in random portions, until the list is closed. It
 // records the responses in each stream's owner.
@@ -174,7 +173,7 @@ func TestBatchIsOneResponse(t *testing.T) {
 		if st := h.hub.Stats(); st.PendingEvents != 9 || st.QueuedEvents != 9 {
 			t.Errorf("Stats = %+v, want 9 pending and 9 queued events", st)
 		}
-		if all, single := h.hub.queuedBytes.Load(), int64(len("kNv")+20); all > 6*single {
+		if all, single := h.hub.Stats().PendingBytes, int64(len("kNv")+20+eventBytes); all > 6*single+3*bodyBytes {
 			t.Errorf("%d bytes are kept: the same events more than once", all)
 		}
 		h.expect(a, "0@4: k0=v/2 k1=v/3 k2=v/4", "2@4: k1=v/3 k2=v/4", "1@3: k1=v/3")

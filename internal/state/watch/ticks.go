@@ -68,9 +68,8 @@ func (h *Hub) keepTime() {
 	var due <-chan time.Time
 	for {
 		wait := h.tickDue()
-		if retry := h.handlePressure(); retry > 0 && (wait == 0 || retry < wait) {
-			wait = retry
-		}
+		wait = sooner(wait, h.billStreams())
+		wait = sooner(wait, h.retryStreams())
 		if wait > 0 {
 			if timer == nil {
 				timer = h.cfg.Clock.NewTimer(wait)
@@ -87,6 +86,14 @@ func (h *Hub) keepTime() {
 			return
 		}
 	}
+}
+
+// sooner returns the shorter of two waits, where 0 means forever.
+func sooner(a, b time.Duration) time.Duration {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
 }
 
 // tickDue handles all ticks that are due. It returns the time until the next tick, or 0 if there is none.

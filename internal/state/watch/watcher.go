@@ -9,7 +9,7 @@ const (
 	unsynced                     // waits for a catch-up worker; in Hub.unsynced
 	scanning                     // in a catch-up pass
 	paused                       // waits for its queue to drain; in Hub.paused
-	starved                      // waits for memory (see pressure.go); in Hub.starved
+	starved                      // waits for memory (see grant.go); in Hub.starved
 	canceled                     // nothing is queued for it any more
 )
 
@@ -28,7 +28,6 @@ type watcher struct {
 	// Guarded by Hub.mu.
 	state     watcherState
 	slot      int32    // index in its group
-	needs     int32    // size of the next response from history if it was too large to admit, or 0
 	next      int64    // first revision whose events have not been queued or sent
 	older     *watcher // previous watcher in the list for this watcher's state
 	newer     *watcher
@@ -122,9 +121,6 @@ func (h *Hub) toStarvedLocked(w *watcher) {
 	h.leaveLocked(w)
 	h.setStateLocked(w, starved)
 	h.starved.push(w)
-	if h.starved.n == 1 {
-		h.wakeTimekeeper()
-	}
 }
 
 // toCanceledLocked cancels w, so that nothing more is queued for it. If w is in a pass, the pass discards
@@ -133,11 +129,15 @@ func (h *Hub) toCanceledLocked(w *watcher) {
 	if w.state == canceled {
 		return
 	}
+	if w.hasGrantLocked() && w.state != scanning { // otherwise the watcher's pass ends the grant
+		w.stream.grant.reservation.Close()
+		h.endGrantLocked(w.stream)
+	}
 	h.leaveLocked(w)
 	h.setStateLocked(w, canceled)
 	h.watchers.Add(-1)
 	w.stream.unpark(w)
-	w.stream.charge(ofWatchers, -len(w.keys.key)-len(w.keys.end))
+	w.stream.charge(-len(w.keys.key) - len(w.keys.end))
 	if w.collector == nil { // otherwise the watcher's pass may still use the keys
 		w.keys = keySet{}
 	}
