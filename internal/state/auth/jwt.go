@@ -172,3 +172,5 @@ func (s *signed) check(token string) (k ticket, err error) {
 // Forget does nothing, as in etcd, because the store's next revision makes the token outdated anyway.
 func (s *signed) Forget(string) {}
 func (s *signed) ForgetAll()    {}
+
+func (s *signed) MemoryBytes() int64 { return s.checked.memoryBytes() }

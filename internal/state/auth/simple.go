@@ -64,6 +64,8 @@ func (s *simple) Identify(token string, revision uint64) (*Identity, bool) {
 func (s *simple) Forget(user string) { s.tickets.forget(func(u string) bool { return u == user }) }
 func (s *simple) ForgetAll()         { s.tickets.forget(func(string) bool { return true }) }
 
+func (s *simple) MemoryBytes() int64 { return s.tickets.memoryBytes() }
+
 // KnownFrom returns the log index of the login, which is derived from the token's suffix.
 func (s *simple) KnownFrom(token string) uint64 {
 	_, text, _ := strings.Cut(token, ".")

@@ -82,3 +82,15 @@ func (t *tickets) dropLocked(e *list.Element) {
 	delete(t.byToken, e.Value.(*ticket).token)
 	t.used.Remove(e)
 }
+
+// memoryBytes estimates the memory of the tickets, assuming that all tokens are as long as the latest one.
+func (t *tickets) memoryBytes() int64 {
+	const ticketBytes = 200 // without the token
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.byToken) == 0 {
+		return 0
+	}
+	latest := t.used.Front().Value.(*ticket)
+	return int64(len(t.byToken) * (ticketBytes + len(latest.token)))
+}

@@ -29,6 +29,8 @@ type Tokens interface {
 	// Forget invalidates one user's stored tokens, and ForgetAll invalidates all stored tokens.
 	Forget(user string)
 	ForgetAll()
+	// MemoryBytes returns approximately how much memory the stored tokens use.
+	MemoryBytes() int64
 }
 
 // Login describes a login that has been applied.
@@ -89,6 +91,7 @@ func (Nobody) Token(Login) (string, error)               { return "", errs.ErrAu
 func (Nobody) Identify(string, uint64) (*Identity, bool) { return nil, false }
 func (Nobody) KnownFrom(string) uint64                   { return 0 }
 func (Nobody) Forget(string)                             {}
+func (Nobody) MemoryBytes() int64                        { return 0 }
 func (Nobody) ForgetAll()                                {}
 
 // ErrAhead means that a token may belong to a login that this member has not applied yet; see

@@ -10,6 +10,7 @@ import (
 type keySet struct {
 	chunks [][]string // in ascending order; no chunk is empty
 	len    int
+	bytes  int // total length of the keys
 }
 
 // chunkKeys is the maximum number of keys in a chunk, so a change moves at most 4 KiB.
@@ -36,6 +37,7 @@ func (s *keySet) add(key string) {
 		return
 	}
 	s.len++
+	s.bytes += len(key)
 	if s.len == 1 {
 		s.chunks = [][]string{{key}}
 		return
@@ -54,6 +56,7 @@ func (s *keySet) remove(key string) {
 		return
 	}
 	s.len--
+	s.bytes -= len(key)
 	s.chunks[c] = without(s.chunks[c], i)
 	if len(s.chunks[c]) == 0 {
 		s.chunks = without(s.chunks, c)

@@ -35,6 +35,7 @@ type Store struct {
 	mu         sync.RWMutex
 	leases     map[base.LeaseID]*storedLease
 	withOneKey int // number of leases that have exactly one key
+	bytes      int // see MemoryBytes
 }
 
 // storedLease is a lease with its attached keys.
@@ -67,6 +68,7 @@ func (s *Store) Grant(id base.LeaseID, ttl int64) (Info, error) {
 	}
 	r := &storedLease{Info: Info{ID: id, TTL: max(ttl, s.minTTL)}, gone: make(chan struct{})}
 	s.leases[id] = r
+	s.countLocked(r, 1)
 	return r.Info, nil
 }
 
@@ -87,7 +89,7 @@ func (s *Store) replace(leases map[base.LeaseID]*storedLease) {
 			close(old.gone)
 		}
 	}
-	s.leases, s.withOneKey = leases, 0
+	s.leases, s.withOneKey, s.bytes = leases, 0, 0
 	for _, r := range leases {
 		s.countLocked(r, 1)
 	}
@@ -152,9 +154,24 @@ func (s *Store) Move(key []byte, from, to base.LeaseID) {
 	}
 }
 
-// countLocked maintains s.withOneKey. Call it with a delta of -1 before the keys of a lease change, and with
-// a delta of 1 afterward.
+// These are the approximate sizes in memory of a lease, including its expiry on the leader, and of an attached key
+// without its bytes.
+const (
+	leaseBytes       = 400
+	attachedKeyBytes = 32
+)
+
+// MemoryBytes returns approximately how much memory the leases and their copies of the keys use.
+func (s *Store) MemoryBytes() int64 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return int64(s.bytes)
+}
+
+// countLocked maintains s.withOneKey and s.bytes. Call it with a delta of -1 before the keys of a lease change, and
+// with a delta of 1 afterward.
 func (s *Store) countLocked(r *storedLease, delta int) {
+	s.bytes += delta * (leaseBytes + r.keys.len*attachedKeyBytes + r.keys.bytes)
 	if r.keys.len == 1 {
 		s.withOneKey += delta
 	}

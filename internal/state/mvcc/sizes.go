@@ -15,6 +15,9 @@ type KeySizes struct {
 	Records int64
 }
 
+// IndexBytes returns approximately how much memory the key index uses.
+func (v *View) IndexBytes() int64 { return v.root.MemoryBytes() }
+
 // Sizes calls the add function for each key in a range, in order, with the sizes of the key's records. This
 // includes deleted keys whose history is still retained. The key is valid only during the call. Sizes reads
 // no records. It fails if ctx is done or if the index and the log disagree.

@@ -1,5 +1,7 @@
 package revlog
 
+import "unsafe"
+
 // Stats is the size of the log.
 type Stats struct {
 	Bytes       int64 // total length of the segments, without preallocated space
@@ -8,6 +10,9 @@ type Stats struct {
 	Records     int64
 	DeadRecords int64
 }
+
+// MemoryBytes returns approximately how much memory the position tables of the records use.
+func (s Stats) MemoryBytes() int64 { return s.Records * int64(unsafe.Sizeof(position{})) }
 
 // Stats returns the sizes at the last Publish, Capture or Rotate.
 func (l *Log) Stats() Stats {

@@ -135,3 +135,19 @@ func TestInsertCopiesLittle(t *testing.T) {
 		t.Errorf("an insert allocates %d bytes, limit %d", got, 2800)
 	}
 }
+
+// TestMemoryBytes compares the size that the index reports with the heap, as keys and then versions are added.
+func TestMemoryBytes(t *testing.T) {
+	keys := randomKeys(20_000)
+	before := heapBytes()
+	tree := fill(keys, 100)
+	for round := range 3 {
+		got, want := tree.Freeze().MemoryBytes(), heapBytes()-before
+		if got < want*85/100 || got > want*115/100 {
+			t.Errorf("round %d: MemoryBytes() = %d, want within 15%% of the heap's %d", round, got, want)
+		}
+		for i, k := range keys {
+			tree.Put(k, putEntry(int64((round+2)*len(keys)+i)))
+		}
+	}
+}

@@ -43,6 +43,8 @@ type node struct {
 	ownDir   bool   // (leaves only) whether this node is the block's sole owner
 	// extremes is computed on demand, and reset to nil when the node changes.
 	extremes atomic.Pointer[extremes]
+	// subtreeBytes is computed on demand, and only once the node is frozen. It is 0 until then.
+	subtreeBytes atomic.Int64
 }
 
 func (n *node) dir() dir   { return dir{n.block} }
