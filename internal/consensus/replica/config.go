@@ -157,9 +157,10 @@ type Config struct {
 	Entries   []*pb.Entry
 	Bootstrap []Peer // a new cluster's initial members, sorted by ID; nil otherwise
 
-	MaxPendingBytes int // limit for waiting proposals
-	CacheBytes      int // limit for entries cached in memory
-	MaxBatchBytes   int // limit for entries applied in one batch
+	MaxPendingBytes int   // limit for waiting proposals
+	MaxBacklogBytes int64 // limit for a leader's entries that are not applied yet; proposals wait beyond it
+	CacheBytes      int   // limit for entries cached in memory
+	MaxBatchBytes   int   // limit for entries applied in one batch
 	CatchUpEntries  uint64
 
 	MaxInflightBytes    uint64 // limit for unacknowledged entries sent to a follower
@@ -179,6 +180,7 @@ type Peer struct {
 // 2.5 s of delay, or a 10 Gbit/s link with 25 ms.
 const (
 	defaultPendingBytes     = 128 << 20
+	defaultBacklogBytes     = 256 << 20
 	defaultCacheBytes       = 32 << 20
 	defaultBatchBytes       = 4 << 20
 	defaultInflightBytes    = 32 << 20
@@ -188,11 +190,11 @@ const (
 
 	maxMessageBytes     = 1 << 20 // one MsgApp or MsgProp, as in etcd
 	maxInflightMessages = 512
-	maxUncommittedBytes = 256 << 20
 )
 
 func (c *Config) setDefaults() {
 	c.MaxPendingBytes = cmp.Or(c.MaxPendingBytes, defaultPendingBytes)
+	c.MaxBacklogBytes = cmp.Or(c.MaxBacklogBytes, defaultBacklogBytes)
 	c.CacheBytes = cmp.Or(c.CacheBytes, defaultCacheBytes)
 	c.MaxBatchBytes = cmp.Or(c.MaxBatchBytes, defaultBatchBytes)
 	c.MaxInflightBytes = max(cmp.Or(c.MaxInflightBytes, defaultInflightBytes), maxMessageBytes)

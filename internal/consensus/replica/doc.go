@@ -41,6 +41,7 @@
 // # Limits
 //
 //	own proposals        MaxPendingBytes, then ErrBusy
+//	a leader's log       MaxBacklogBytes ahead of the machine, then own and forwarded proposals wait
 //	messages of peers    MaxReceivedMessages and MaxReceivedBytes, then they are dropped
 //	forwarded proposals  the same limits again while there is no leader, then they are dropped
 //	entries to store     MaxUnstoredBytes, then entries of a leader are dropped

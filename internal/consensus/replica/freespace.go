@@ -54,19 +54,23 @@ func (r *Replica) measureSpace() {
 	queued := r.unstored.Load()
 	bytes, ahead := r.cfg.Log.FreeSpace()
 	r.logSpace = logSpace{bytes: bytes - queued, spare: ahead && queued == 0}
-	if r.spaceReporter == nil {
-		r.space.plenty = true
-		return
-	}
 	applied := r.applied.Load()
 	done := r.appliedBytes.Load()
 	if applied >= r.lastQueued {
 		r.queuedBytes = done // entries that were replaced are never applied
 	}
+	r.backlog = max(r.queuedBytes-done, 0)
+	if r.spaceReporter == nil {
+		r.space.plenty = true
+		return
+	}
 	space, plenty := r.spaceReporter.FreeSpace()
-	coming := max(r.queuedBytes-done, 0)
-	r.space = machineSpace{bytes: space - coming, plenty: plenty, idle: coming == 0}
+	r.space = machineSpace{bytes: space - r.backlog, plenty: plenty, idle: r.backlog == 0}
 }
+
+// isBacklogFull reports whether proposals have to wait because this leader holds too many entries that are not
+// applied yet. Raft has a similar limit, but it drops proposals. A pass follows when something is applied.
+func (r *Replica) isBacklogFull() bool { return r.state.IsLeader && r.backlog >= r.cfg.MaxBacklogBytes }
 
 // fit says whether entries fit into the machine.
 type fit int

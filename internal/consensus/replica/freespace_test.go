@@ -3,7 +3,10 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
+
+	"go.etcd.io/raft/v3"
 )
 
 // fill limits the log's free space, which is otherwise unlimited.
@@ -170,5 +173,38 @@ func TestReplayUsesSpace(t *testing.T) {
 	n.measureSpace()
 	if want := 1000 - entriesBytes(n.log.ents[1:]); n.space.bytes != want {
 		t.Errorf("free space = %d bytes, want %d", n.space.bytes, want)
+	}
+}
+
+// TestFullBacklog checks that proposals wait, and are neither rejected nor lost, while the leader has too many
+// entries that are not applied.
+func TestFullBacklog(t *testing.T) {
+	const entries = 4
+	c := newCluster(t, func(c *Config) { c.MaxBacklogBytes = entries * (recordBytes + 3) })
+	l := c.leader()
+	c.proposeUntil(l, "warm", c.nodes...)
+	follower := c.others(l)[0]
+	block := make(chan struct{})
+	unblock := sync.OnceFunc(func() { close(block) })
+	defer unblock()
+	l.machine.mu.Lock()
+	l.machine.block = block
+	l.machine.mu.Unlock()
+	for i := range 20 {
+		propose(t, l.Replica, fmt.Sprintf("l%02d", i))
+	}
+	follower.machine.untilApplied("l00")
+	for i := range 20 {
+		propose(t, follower.Replica, fmt.Sprintf("f%02d", i))
+	}
+	unapplied := make(chan uint64)
+	l.Do(func(*raft.RawNode) { unapplied <- l.lastQueued - l.applied.Load() })
+	if got := <-unapplied; got > entries {
+		t.Errorf("the leader has %d entries that are not applied, want at most %d", got, entries)
+	}
+	unblock()
+	for i := range 20 {
+		l.machine.untilApplied(fmt.Sprintf("l%02d", i))
+		l.machine.untilApplied(fmt.Sprintf("f%02d", i))
 	}
 }

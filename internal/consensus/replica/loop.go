@@ -175,7 +175,10 @@ func (r *Replica) propose(fresh []*Proposal) {
 	}
 	for i, p := range fresh {
 		verdict := fits
-		if r.state.IsLeader && !r.space.plenty {
+		switch {
+		case r.isBacklogFull():
+			verdict = fitsLater
+		case r.state.IsLeader && !r.space.plenty:
 			verdict = r.fitsMachine(&pb.Entry{Data: p.Data})
 		}
 		if verdict == fitsLater || r.state.IsLeader && verdict == fits && !r.logSpace.take(len(p.Data)) {
@@ -195,6 +198,7 @@ func (r *Replica) propose(fresh []*Proposal) {
 			p.reject(err)
 			continue
 		}
+		r.backlog += int64(len(e.Data)) + recordBytes
 		taken, ents, bytes = append(taken, p), append(ents, e), bytes+len(e.Data)
 		if bytes >= maxMessageBytes {
 			flush()

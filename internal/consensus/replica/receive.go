@@ -186,7 +186,10 @@ func (r *Replica) takeForwarded() {
 	r.forwarded = forwarded{}
 	for i, m := range waiting {
 		verdict := fits
-		if r.state.IsLeader {
+		switch {
+		case r.isBacklogFull():
+			verdict = fitsLater
+		case r.state.IsLeader:
 			verdict = r.fitsMachine(m.Entries...)
 		}
 		if verdict == tooLarge {
@@ -205,6 +208,7 @@ func (r *Replica) takeForwarded() {
 			return
 		}
 		if !r.removesLastVoter(m.Entries) {
+			r.backlog += entriesBytes(m.Entries)
 			r.proposeForwarded(m)
 		}
 	}

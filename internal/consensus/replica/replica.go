@@ -55,9 +55,11 @@ type Replica struct {
 	lastQueued    uint64 // index of the last entry queued for the log
 	// queuedBytes is the total size of all entries ever queued for the log. See also appliedBytes.
 	queuedBytes int64
-	postponed   postponed
-	aloneFrom   uint64 // commit index when the configuration last changed
-	reported    uint64 // applied index at the last call of Config.Advanced
+	// backlog is the size of the entries that are not applied yet, including those that this pass has added.
+	backlog   int64
+	postponed postponed
+	aloneFrom uint64 // commit index when the configuration last changed
+	reported  uint64 // applied index at the last call of Config.Advanced
 
 	// Used only by the goroutine that applies: the apply goroutine, or the log goroutine while it
 	// has claimed applyq.
@@ -109,19 +111,18 @@ func New(cfg Config) (_ *Replica, err error) {
 	}
 	r.condition.cfg = &r.cfg
 	r.rn, err = raft.NewRawNode(&raft.Config{
-		ID:                        uint64(cfg.ID),
-		ElectionTick:              cfg.ElectionTicks,
-		HeartbeatTick:             cfg.HeartbeatTicks,
-		Storage:                   st,
-		Applied:                   uint64(cfg.Applied),
-		AsyncStorageWrites:        true,
-		MaxSizePerMsg:             maxMessageBytes,
-		MaxCommittedSizePerReady:  uint64(cfg.MaxBatchBytes),
-		MaxUncommittedEntriesSize: maxUncommittedBytes,
-		MaxInflightMsgs:           maxInflightMessages,
-		MaxInflightBytes:          cfg.MaxInflightBytes,
-		CheckQuorum:               true,
-		PreVote:                   cfg.PreVote,
+		ID:                       uint64(cfg.ID),
+		ElectionTick:             cfg.ElectionTicks,
+		HeartbeatTick:            cfg.HeartbeatTicks,
+		Storage:                  st,
+		Applied:                  uint64(cfg.Applied),
+		AsyncStorageWrites:       true,
+		MaxSizePerMsg:            maxMessageBytes,
+		MaxCommittedSizePerReady: uint64(cfg.MaxBatchBytes),
+		MaxInflightMsgs:          maxInflightMessages,
+		MaxInflightBytes:         cfg.MaxInflightBytes,
+		CheckQuorum:              true,
+		PreVote:                  cfg.PreVote,
 		// etcd has this off: a removed leader leads until it exits. If one voter were left, raft
 		// would then serve reads on the removed leader without a quorum, while the voter may
 		// already accept writes. transferAfterRemoval replaces what a removed leader does in etcd.
@@ -152,6 +153,7 @@ func New(cfg Config) (_ *Replica, err error) {
 			break
 		}
 	}
+	r.cfg.Entries = nil                  // the cache keeps as many as it should
 	hard := r.rn.BasicStatus().HardState // raft reports only changes of it
 	r.commit.Store(hard.GetCommit())
 	r.term.Store(hard.GetTerm())
