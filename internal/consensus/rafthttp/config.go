@@ -52,6 +52,15 @@ type Config struct {
 	ReadTimeout  time.Duration // how long a stream or a body may be silent; default 5s
 	WriteTimeout time.Duration // how long writing up to 256 KiB may take; default 5s
 
+	// QueueBytes limits the messages that wait for one stream to a peer, and a quarter of it those that wait for the
+	// pipeline. Further messages are dropped. The default is 64 MiB.
+	QueueBytes int
+	// ReadingBytes limits the memory for messages that have not arrived completely, once for streams and once for
+	// POST requests. Reading a message takes about twice its size. At the limit the connection fails, except that a
+	// message on a stream may exceed the limit on its own, because a follower must be able to read any entry. The
+	// default is 1 GiB.
+	ReadingBytes int64
+
 	// TLS is the client configuration for https peers, or nil if peers use http. It must not offer ALPN
 	// protocols, because etcd's listener negotiates h2 but does not support it.
 	TLS *tls.Config
@@ -121,6 +130,12 @@ func (c Config) withDefaults() Config {
 	}
 	if c.WriteTimeout == 0 {
 		c.WriteTimeout = 5 * time.Second
+	}
+	if c.QueueBytes == 0 {
+		c.QueueBytes = defaultQueueBytes
+	}
+	if c.ReadingBytes == 0 {
+		c.ReadingBytes = maxReadingBytes
 	}
 	if c.Metrics == nil {
 		c.Metrics = noMetrics{}

@@ -193,8 +193,8 @@ func TestSlowReader(t *testing.T) {
 		highest = max(highest, w.q.mu.bytes)
 		w.q.mu.Unlock()
 	}
-	if highest > streamBytes+2<<20 {
-		t.Errorf("up to %d bytes were queued, want at most %d", highest, streamBytes+2<<20)
+	if highest > defaultQueueBytes+2<<20 {
+		t.Errorf("up to %d bytes were queued, want at most %d", highest, defaultQueueBytes+2<<20)
 	}
 	n.raft.until(t, "raft to hear of it", func() bool { return len(n.raft.unreachable) > 0 })
 	eventually(t, "an empty queue", func() bool {

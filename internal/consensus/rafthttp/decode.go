@@ -2,6 +2,7 @@ package rafthttp
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -27,9 +28,9 @@ const (
 	firstRead = 256 << 10
 	// keptBuffer is the largest buffer that a stream keeps.
 	keptBuffer = 1 << 20
-	// readingLimit limits the total bytes in an allowance.
-	readingLimit = 1 << 30
-	// maxOtherPostBytes is the value of allowance.others for POST requests.
+	// maxReadingBytes is enough to read a message of messageLimit bytes.
+	maxReadingBytes = 2 * messageLimit
+	// maxOtherPostBytes is the highest value of allowance.others for POST requests.
 	maxOtherPostBytes = 64 << 20
 )
 
@@ -44,7 +45,8 @@ var (
 
 // allowance counts the bytes that readers have buffered but not yet handed to raft.
 type allowance struct {
-	used atomic.Int64
+	used  atomic.Int64
+	limit int64 // for all readers together; 0 means maxReadingBytes
 	// If the others field is not 0, a reader gets no more than firstRead bytes while the other readers together
 	// hold more than this many bytes. As a result, only one very large message is read at a time.
 	others int64
@@ -53,7 +55,7 @@ type allowance struct {
 // take charges n bytes to the allowance and adds them to *taken, the total that one reader holds.
 func (a *allowance) take(n int, taken *int) error {
 	all, mine := a.used.Add(int64(n)), int64(*taken+n)
-	if all > readingLimit || a.others > 0 && mine > firstRead && all-mine > a.others {
+	if all > cmp.Or(a.limit, maxReadingBytes) || a.others > 0 && mine > firstRead && all-mine > a.others {
 		a.give(n)
 		return errReadBudget
 	}

@@ -39,7 +39,7 @@ const postAllowance = time.Second
 
 func newPipeline(t *Transport, ctx context.Context, id base.MemberID, urls *urlPicker, a *activity) *pipeline {
 	return &pipeline{t: t, ctx: ctx, id: id, urls: urls, activity: a,
-		q: newQueue(pipelineMessages, pipelineBytes, true)}
+		q: newQueue(pipelineMessages, t.cfg.QueueBytes/4, true)}
 }
 
 // put queues a message and starts a poster if necessary.

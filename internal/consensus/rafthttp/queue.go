@@ -9,10 +9,9 @@ import (
 // Queue limits. Messages share their entries with the raft log, so the byte limits bound the memory that
 // a queue keeps the log from freeing.
 const (
-	streamMessages   = 4096
-	streamBytes      = 64 << 20
-	pipelineMessages = 64
-	pipelineBytes    = 16 << 20
+	streamMessages    = 4096
+	pipelineMessages  = 64
+	defaultQueueBytes = 64 << 20
 )
 
 // entryCost is the memory used by an entry, excluding its data.

@@ -41,7 +41,7 @@ const (
 var errClosedByPeer = errors.New("the peer closed the stream")
 
 func newStreamWriter(p *peer, kind streamKind) *streamWriter {
-	return &streamWriter{p: p, kind: kind, q: newQueue(streamMessages, streamBytes, false)}
+	return &streamWriter{p: p, kind: kind, q: newQueue(streamMessages, p.t.cfg.QueueBytes, false)}
 }
 
 // attach replaces the current connection with conn. It is called by HTTP handlers.

@@ -52,7 +52,9 @@ var (
 // New returns a Transport without peers. It starts no goroutines. cfg.Version must be valid.
 func New(cfg Config) *Transport {
 	cfg = cfg.withDefaults()
-	t := &Transport{cfg: cfg, logger: cfg.Logger, posts: allowance{others: maxOtherPostBytes}}
+	t := &Transport{cfg: cfg, logger: cfg.Logger}
+	t.reading.others = cfg.ReadingBytes
+	t.posts.limit, t.posts.others = cfg.ReadingBytes, min(cfg.ReadingBytes/2, maxOtherPostBytes)
 	var err error
 	if t.release, err = parseRelease(cfg.Version); err != nil {
 		panic("rafthttp: " + err.Error()) // the version is a compile-time constant

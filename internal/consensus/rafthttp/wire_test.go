@@ -201,7 +201,7 @@ func TestMemoryFollowsTheBytes(t *testing.T) {
 // TestCrowd checks that large messages that are read concurrently share one memory limit.
 func TestCrowd(t *testing.T) {
 	a := &allowance{}
-	a.used.Store(readingLimit - firstRead)
+	a.used.Store(maxReadingBytes - firstRead)
 	d := newDecoder(
 		messageStream,
 		bytes.NewReader(append(binary.BigEndian.AppendUint64(nil, 4*firstRead), make([]byte, 4*firstRead)...)),
@@ -210,8 +210,8 @@ func TestCrowd(t *testing.T) {
 	if _, _, err := d.next(); !errors.Is(err, errReadBudget) {
 		t.Errorf("next() error = %v, want %v", err, errReadBudget)
 	}
-	if got := a.used.Load(); got != readingLimit-firstRead {
-		t.Errorf("%d bytes of the read budget are in use, want %d", got, readingLimit-firstRead)
+	if got := a.used.Load(); got != maxReadingBytes-firstRead {
+		t.Errorf("%d bytes of the read budget are in use, want %d", got, maxReadingBytes-firstRead)
 	}
 }
 
@@ -247,7 +247,7 @@ func TestCrowdOfPosts(t *testing.T) {
 		t.Errorf("status %d for a long request and %d for a short one", long, short)
 	}
 	tr.posts.give(unfinished)
-	tr.reading.used.Store(readingLimit)
+	tr.reading.used.Store(maxReadingBytes)
 	if long := post(3 << 20); long != http.StatusNoContent || tr.posts.used.Load() != 0 {
 		t.Errorf("got status %d with %d bytes in use, want 204 and 0", long, tr.posts.used.Load())
 	}
