@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"runtime/metrics"
 	"time"
 
 	"go.uber.org/zap"
@@ -18,13 +17,10 @@ const (
 	sizeShare = 50
 )
 
-// runAdmission polls the limits file and memory usage until ctx is done. The limits are already in effect when
+// runAdmission polls the limits file until ctx is done. The limits are already in effect when
 // it returns.
 func (m *Member) runAdmission(ctx context.Context) {
 	m.out.Metrics.Register(admissionCollector(m.Server.Queues))
-	if m.cfg.MemoryLimit > 0 {
-		m.eachSecond(ctx, func() { m.Server.Queues.SetMemory(float64(m.out.LiveHeap()) / float64(m.cfg.MemoryLimit)) })
-	}
 	if m.cfg.Admission.LimitsFile == "" {
 		return
 	}
@@ -45,16 +41,6 @@ func (m *Member) responseBudget() int64 {
 		return server.DefaultResponseBudget
 	}
 	return min(m.cfg.MemoryLimit/4, server.DefaultResponseBudget)
-}
-
-// pendingBytes returns the value for replica.Config.MaxPendingBytes. Every connection may have one large write in
-// flight regardless of other connections, so the limit has to allow for hundreds of such writes if memory permits.
-func (m *Member) pendingBytes() int {
-	const minBytes, maxBytes = 128 << 20, 1 << 30
-	if m.cfg.MemoryLimit == 0 {
-		return maxBytes
-	}
-	return int(min(max(m.cfg.MemoryLimit/4, minBytes), maxBytes))
 }
 
 func (m *Member) eachSecond(ctx context.Context, f func()) {
@@ -98,11 +84,4 @@ func (m *Member) readLimits(before string) (seen string) {
 	}
 	m.Server.Queues.SetRules(rules, err)
 	return seen
-}
-
-// liveHeap returns the bytes that the last garbage collection found in use.
-func liveHeap() uint64 {
-	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(sample)
-	return sample[0].Value.Uint64()
 }

@@ -126,21 +126,20 @@ func TestLimitsFile(t *testing.T) {
 	tryPut("/jobs/b", "")
 }
 
-// TestAdmissionIsReported checks that memory usage reaches the queues, and that a rejection is counted and logged.
+// TestAdmissionIsReported checks that a rejection is counted and logged.
 func TestAdmissionIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, registry := config.Default(), prometheus.NewRegistry()
-		cfg.DataDir, cfg.MemoryLimit = dataDir, 64<<20
+		cfg.DataDir = dataDir
 		core, logs := observer.New(zap.WarnLevel)
 		m, err := StartMember(t.Context(), &cfg, Outside{
-			FS:       memfs.NewMem(),
-			Clock:    clock.Real{},
-			Logger:   zap.New(core),
-			Metrics:  observability.NewMetrics(registry, observability.MetricsOptions{}),
-			Rand:     rand.New(rand.NewPCG(1, 2)),
-			LockDB:   noEtcd,
-			Getenv:   keyIn,
-			LiveHeap: func() uint64 { return 48 << 20 },
+			FS:      memfs.NewMem(),
+			Clock:   clock.Real{},
+			Logger:  zap.New(core),
+			Metrics: observability.NewMetrics(registry, observability.MetricsOptions{}),
+			Rand:    rand.New(rand.NewPCG(1, 2)),
+			LockDB:  noEtcd,
+			Getenv:  keyIn,
 		})
 		must(t, err)
 		defer stopMember(t, m)
@@ -159,9 +158,6 @@ func TestAdmissionIsReported(t *testing.T) {
 			}
 		}
 		pass(2 * time.Second)
-		if used := m.Server.Queues.Report(time.Now()).MemoryUsed; used != 0.75 || m.responseBudget() != 16<<20 {
-			t.Errorf("%v of the memory is used, responses may hold %d bytes", used, m.responseBudget())
-		}
 		all, err := registry.Gather()
 		must(t, err)
 		var rejected float64

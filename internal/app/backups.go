@@ -22,13 +22,13 @@ import (
 )
 
 // backupConfig returns the part of the scheduler's configuration that the flags describe. It does not connect.
-func backupConfig(b *config.Backup, out Outside) (c scheduler.Config, err error) {
+func backupConfig(b *config.Backup, partBytes int64, out Outside) (c scheduler.Config, err error) {
 	c = scheduler.Config{
 		Store: out.BackupStore, LogInterval: b.LogInterval, Clock: out.Clock, Logger: out.Logger,
 		Retention: backup.Retention{Period: b.Retention, Keep: b.Keep, Interval: b.Interval},
 	}
 	if b.URL != "" && c.Store == nil {
-		c.Store, err = backup.OpenStore(b.URL, backup.Outside{FS: out.FS, Clock: out.Clock})
+		c.Store, err = backup.OpenStore(b.URL, backup.Outside{FS: out.FS, Clock: out.Clock, PartBytes: partBytes})
 	}
 	if err != nil || c.Store == nil {
 		return c, err

@@ -75,6 +75,8 @@ func (n *Node) buildGRPC() {
 		Identify:        func(r grpcserver.Requester) (string, bool) { return s.Callers().Identity(r) },
 		SourcesPinFiles: s.UnderPressure,
 	}
+	c.Limits.MaxInflightBytes = int(n.member.plan.connectionWrites)
+	c.Limits.TotalInflightBytes = int(n.member.plan.totalWrites)
 	if interval, timeout := n.cfg.GRPC.KeepAliveInterval, n.cfg.GRPC.KeepAliveTimeout; interval > 0 && timeout > 0 {
 		c.KeepAliveInterval, c.KeepAliveTimeout = interval, timeout
 	}

@@ -82,8 +82,6 @@ type Outside struct {
 	// sources.
 	Getenv     func(name string) string
 	RunProgram keyring.RunFunc
-	// LiveHeap returns the bytes of the heap that are in use. It must be set if the configuration has a memory limit.
-	LiveHeap func() uint64
 	// OnContention is passed on as admission.Config.OnContention. May be nil.
 	OnContention func(bool)
 	// BackupStore, if not nil, receives the backups instead of the store that --backup-url names.
@@ -110,6 +108,7 @@ type Sizes struct {
 type Member struct {
 	cfg     *config.Config
 	out     Outside
+	plan    memoryPlan
 	r       *recovered
 	tokens  auth.Tokens
 	hub     *watch.Hub
@@ -126,7 +125,7 @@ type Member struct {
 	stopping   chan struct{} // closed by Stop
 	background sync.WaitGroup
 
-	Memory     *memory.Budget // for clients' connections; nil if there is no memory limit
+	Memory     *memory.Budget // for clients' connections
 	Server     *server.Server
 	Conversion *reencrypt.Manager
 	Backups    *scheduler.Manager
@@ -155,7 +154,8 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	})
 	files := &descriptorWaiter{clock: out.Clock, logger: out.Logger, stopped: make(chan struct{})}
 	out.FS = files.retryOnEMFILE(out.FS)
-	backups, err := backupConfig(&cfg.Backup, out)
+	plan := planMemory(cfg)
+	backups, err := backupConfig(&cfg.Backup, plan.uploadPart, out)
 	if err != nil {
 		return nil, err
 	}
@@ -203,6 +203,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	m := &Member{
 		cfg:      cfg,
 		out:      out,
+		plan:     plan,
 		r:        r,
 		tokens:   tokens,
 		ended:    make(chan error, 1),
@@ -223,13 +224,13 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	}
 	files.running.Store(true)
 	m.out.Metrics.SetMember(r.memberID)
+	m.out.Metrics.Register(m.memoryCollector())
+	m.resizeBudget()
 	m.hub.Start()
 	m.replica.Start()
 	m.Server.Start()
 	ctx = m.untilStopped()
-	if m.Memory != nil {
-		m.background.Go(func() { m.Memory.Run(ctx) })
-	}
+	m.background.Go(func() { m.Memory.Run(ctx) })
 	m.runEncryption(ctx)
 	m.runBackups(ctx)
 	m.runScrub(ctx)
@@ -271,14 +272,7 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 	if !limited {
 		quota = -1
 	}
-	if m.cfg.MemoryLimit > 0 {
-		m.Memory = memory.New(memory.Config{
-			Total:        m.cfg.MemoryLimit / 3,
-			RequiresUser: func() bool { return m.r.machine.Auth.View().Enabled() },
-			Clock:        m.out.Clock,
-			Logger:       m.out.Logger,
-		})
-	}
+	m.Memory = m.newBudget()
 	m.hub = watch.NewHub(watch.Config{
 		Source:           func() watch.SourceView { return m.r.machine.KV.View() },
 		Clock:            m.out.Clock,
@@ -359,7 +353,7 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 		HashBytes: hashedBytes(m.cfg),
 		Admission: admission.Config{Fair: m.cfg.Admission.Fair, MaxQueueTime: m.cfg.Admission.MaxQueueTime,
 			Processors: runtime.GOMAXPROCS(0), HideKeys: !m.cfg.LogKeys, Writes: m.out.Sizes.WindowWrites,
-			OnContention: m.out.OnContention},
+			WindowBytes: m.plan.writeWindow, OnContention: m.out.OnContention},
 		ResponseBudget: m.responseBudget(),
 	})
 	m.replica, err = m.newReplica()
@@ -367,6 +361,8 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 		return err
 	}
 	m.Server.Bind(m.replica)
+	m.Server.Health.AddCheck(m.resizeBudget)
+	m.r.replay.Entries = nil // they would otherwise stay in memory for as long as the member runs
 	return nil
 }
 
@@ -420,14 +416,21 @@ func (m *Member) newReplica() (*replica.Replica, error) {
 			HeartbeatLate:    m.out.Metrics.ServerHooks().HeartbeatLate,
 			ConditionChanged: m.Server.Applier.ConditionChanged,
 		},
-		Tick:            m.cfg.Raft.Heartbeat(),
-		ElectionTicks:   m.cfg.Raft.ElectionTicks(),
-		HeartbeatTicks:  1,
-		PreVote:         m.cfg.Raft.PreVote,
-		Applied:         m.r.applied,
-		CatchUpEntries:  m.cfg.Raft.SnapshotCatchUpEntries,
-		MaxPendingBytes: m.pendingBytes(),
-		ReachedBy:       m.peers.ReachedBy,
+		Tick:           m.cfg.Raft.Heartbeat(),
+		ElectionTicks:  m.cfg.Raft.ElectionTicks(),
+		HeartbeatTicks: 1,
+		PreVote:        m.cfg.Raft.PreVote,
+		Applied:        m.r.applied,
+		CatchUpEntries: m.cfg.Raft.SnapshotCatchUpEntries,
+		ReachedBy:      m.peers.ReachedBy,
+
+		MaxPendingBytes:  int(m.plan.pending),
+		MaxBacklogBytes:  m.plan.backlog,
+		CacheBytes:       int(m.plan.entryCache),
+		MaxBatchBytes:    int(m.plan.applyBatch),
+		MaxInflightBytes: uint64(m.plan.inflight),
+		MaxReceivedBytes: int(m.plan.received),
+		MaxUnstoredBytes: m.plan.unstored,
 	}
 	if wrap := m.out.WrapTransport; wrap != nil {
 		c.Transport = wrap(c.Transport)

@@ -38,7 +38,7 @@ func (c brokenClock) Now() time.Time {
 func TestBackgroundObserversSurvivePanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := config.Default()
-		cfg.DataDir, cfg.MemoryLimit = dataDir, 1<<30
+		cfg.DataDir = dataDir
 		core, logs := observer.New(zap.ErrorLevel)
 		metrics := observability.NewMetrics(prometheus.NewRegistry(), observability.MetricsOptions{Logger: zap.New(core)})
 		broken := brokenClock{callers: []string{
@@ -47,13 +47,12 @@ func TestBackgroundObserversSurvivePanics(t *testing.T) {
 		m, err := StartMember(t.Context(), &cfg, Outside{
 			FS: memfs.NewMem(), Clock: broken, Logger: zap.NewNop(), Metrics: metrics,
 			Rand: rand.New(rand.NewPCG(1, 2)), LockDB: noEtcd, Getenv: keyIn,
-			LiveHeap: func() uint64 { panic("bug") },
 		})
 		must(t, err)
 		defer stopMember(t, m)
 		must(t, awaitReady(m))
 		pass(usageInterval + time.Minute)
-		for _, task := range []string{"usage", "series", "traffic", "health", "timeline", "admission"} {
+		for _, task := range []string{"usage", "series", "traffic", "health", "timeline"} {
 			got := logs.FilterField(zap.String("task", task)).Len()
 			if got < 2 {
 				t.Errorf("task %s: %d panics were logged, want at least 2 because it runs again", task, got)

@@ -77,6 +77,8 @@ func (m *Member) newPeers() peers {
 			mb, _ := m.r.machine.Members.Get(id)
 			return mb.Name
 		},
+		QueueBytes:   int(m.plan.sendQueue),
+		ReadingBytes: m.plan.reading,
 		ReadTimeout:  m.cfg.Cluster.PeerReadTimeout,
 		WriteTimeout: m.cfg.Cluster.PeerWriteTimeout,
 		DialTimeout:  dialTimeout(m.cfg),

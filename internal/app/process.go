@@ -306,7 +306,6 @@ func outside(sys System, lg *zap.Logger, metrics *observability.Metrics) Outside
 		Getenv:       getenv(sys.Environ),
 		RunProgram:   sys.RunProgram,
 		HoldSignals:  sys.HoldSignals,
-		LiveHeap:     liveHeap,
 		OnContention: sys.OnContention,
 	}
 }

@@ -20,4 +20,5 @@ const (
 	ProblemDiskSlow     ProblemKind = "disk_slow"          // syncs of the raft log are slow
 	ProblemPaused       ProblemKind = "paused"             // the process recently did not run for a while
 	ProblemCertificate  ProblemKind = "certificate_ends"   // a certificate has expired or will expire soon
+	ProblemMemoryLow    ProblemKind = "memory_low"         // the data leaves clients too little of the memory limit
 )

@@ -83,11 +83,12 @@ func (s *Server) queue(w *waiter) error {
 	if !w.hasTicket() {
 		return w.Start()
 	}
-	start, err := s.Queues.Write(&w.ticket, w.from, w.start)
-	if start {
-		if err = w.Start(); err != nil {
-			s.wakeIf(s.Queues.Leave(&w.ticket, w.start))
-		}
+	if !s.Queues.Write(&w.ticket, w.from, w.start) {
+		return nil
+	}
+	err := w.Start()
+	if err != nil {
+		s.wakeIf(s.Queues.Leave(&w.ticket, w.start))
 	}
 	return err
 }
@@ -237,14 +238,8 @@ func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (r reade
 	return r, keys, err
 }
 
-// beginRead returns r with its lane set. It rejects a bulk read if memory is short and other responses are
-// holding memory that they will release.
+// beginRead returns r with its lane set.
 func (s *Server) beginRead(r reader, keys int) (_ reader, err error) {
 	r.bulk = keys > bulkKeys
-	if r.bulk && !r.begun && s.responseBytes.underPressure() {
-		if why := s.Queues.CheckMemory(r.from, &readStep{reader: r}, s.cfg.Clock.Now()); why != nil {
-			err = withReason(errs.ErrOverloaded, why)
-		}
-	}
 	return r, err
 }

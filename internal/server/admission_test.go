@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"runtime"
 	"sync"
@@ -248,15 +247,16 @@ func TestEachBulkReadWaits(t *testing.T) {
 		txnOf(rangeOp(all)): false, txnOf(putOp("a"), rangeOp(all)): true, all: false,
 	} {
 		f := withBulkKeys(t)
-		f.Queues.SetMemory(0.85) // one slot
 		late := f.clock.Now().Add(5 * time.Second)
 		f.tickQueues(late) // no period ends after this
-		release, err := f.takeSlot(
-			t.Context(),
-			reader{from: admission.Origin{Peer: peerAt(1)}, bulk: true},
-			admission.Ticket{},
-		)
-		must(t, err)
+		take := func(host byte) func() {
+			r := reader{from: admission.Origin{Peer: peerAt(host)}, bulk: true}
+			release, err := f.takeSlot(t.Context(), r, admission.Ticket{})
+			must(t, err)
+			return release
+		}
+		release := take(1)
+		defer take(3)() // the reserve
 		done := later(func() error { return f.send(peer.NewContext(t.Context(), peerAt(2)), request) })
 		for f.Queues.Report(late).Lanes[admission.Bulk].Queued == 0 {
 			runtime.Gosched()
@@ -269,37 +269,11 @@ func TestEachBulkReadWaits(t *testing.T) {
 		if !writes {
 			release()
 		}
-		err = await(t, done, "the response")
+		err := await(t, done, "the response")
 		release()
 		if err != nil {
 			t.Errorf("%v: got %v, want a response", request, err)
 		}
-	}
-}
-
-// TestBulkReadsWhenMemoryIsShort checks that bulk reads are still served one at a time when memory is
-// short, and that puts continue.
-func TestBulkReadsWhenMemoryIsShort(t *testing.T) {
-	f := withBulkKeys(t)
-	f.Queues.SetMemory(0.95)
-	for range clientShare / 4 { // slow readers hold a quarter of the total
-		release, err := f.responseBytes.acquire(t.Context(), peerAt(2).Addr, f.responseBytes.client)
-		must(t, err)
-		defer release()
-	}
-	ctx, all := peer.NewContext(t.Context(), peerAt(1)), rangeRequest(t, bulkRange())
-	for range 2 {
-		_, src, err := f.Range(ctx, all)
-		must(t, err)
-		_, _, err = f.Range(ctx, all)
-		wantErr(t, "second list", err, errs.ErrOverloaded)
-		wantErr(t, "transaction", f.send(ctx, txnOf(rangeOp(bulkRange()))), errs.ErrOverloaded)
-		must(t, f.send(peer.NewContext(t.Context(), peerAt(3)), txnOf(putOp("a"), rangeOp(bulkRange()))))
-		_, _, err = f.Put(ctx, putRequest(t, &pb.PutRequest{Key: []byte("a")}))
-		must(t, err)
-		_, err = io.ReadAll(src)
-		must(t, err)
-		src.Close()
 	}
 }
 

@@ -2220,10 +2220,8 @@ type AdmissionResponse struct {
 	// refused, queued and cost_us.
 	Clients []*AdmissionClient `protobuf:"bytes,7,rep,name=clients,proto3" json:"clients,omitempty"`
 	// limits lists the active rules. limits_error explains why the current --limits-file is not in use.
-	Limits      []*Limit `protobuf:"bytes,8,rep,name=limits,proto3" json:"limits,omitempty"`
-	LimitsError string   `protobuf:"bytes,9,opt,name=limits_error,json=limitsError,proto3" json:"limits_error,omitempty"`
-	// memory_used is the live heap as a fraction of the memory limit, or 0 if there is no limit.
-	MemoryUsed    float64 `protobuf:"fixed64,10,opt,name=memory_used,json=memoryUsed,proto3" json:"memory_used,omitempty"`
+	Limits        []*Limit `protobuf:"bytes,8,rep,name=limits,proto3" json:"limits,omitempty"`
+	LimitsError   string   `protobuf:"bytes,9,opt,name=limits_error,json=limitsError,proto3" json:"limits_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2319,13 +2317,6 @@ func (x *AdmissionResponse) GetLimitsError() string {
 		return x.LimitsError
 	}
 	return ""
-}
-
-func (x *AdmissionResponse) GetMemoryUsed() float64 {
-	if x != nil {
-		return x.MemoryUsed
-	}
-	return 0
 }
 
 type AdmissionLane struct {
@@ -2504,7 +2495,7 @@ type Refusal struct {
 	Lane    string `protobuf:"bytes,3,opt,name=lane,proto3" json:"lane,omitempty"`
 	// cost_us is 0 if the request did not reach a queue.
 	CostUs int64 `protobuf:"varint,4,opt,name=cost_us,json=costUs,proto3" json:"cost_us,omitempty"`
-	// reason is queue-full, timeout, limit or memory. text is the value of the keelson-reason trailer.
+	// reason is timeout or limit. text is the value of the keelson-reason trailer.
 	Reason        string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	Text          string `protobuf:"bytes,6,opt,name=text,proto3" json:"text,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3819,7 +3810,7 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\x0fScrubNowRequest\"/\n" +
 	"\x10ScrubNowResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\"\x12\n" +
-	"\x10AdmissionRequest\"\x92\x03\n" +
+	"\x10AdmissionRequest\"\xf7\x02\n" +
 	"\x11AdmissionResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x1f\n" +
 	"\vmember_name\x18\x02 \x01(\tR\n" +
@@ -3830,10 +3821,8 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\x05lanes\x18\x06 \x03(\v2\x19.keelson.v1.AdmissionLaneR\x05lanes\x125\n" +
 	"\aclients\x18\a \x03(\v2\x1b.keelson.v1.AdmissionClientR\aclients\x12)\n" +
 	"\x06limits\x18\b \x03(\v2\x11.keelson.v1.LimitR\x06limits\x12!\n" +
-	"\flimits_error\x18\t \x01(\tR\vlimitsError\x12\x1f\n" +
-	"\vmemory_used\x18\n" +
-	" \x01(\x01R\n" +
-	"memoryUsed\"m\n" +
+	"\flimits_error\x18\t \x01(\tR\vlimitsErrorJ\x04\b\n" +
+	"\x10\v\"m\n" +
 	"\rAdmissionLane\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06queued\x18\x02 \x01(\x03R\x06queued\x12\x16\n" +

@@ -389,6 +389,13 @@ func (m *member) explain(r base.Problem) problem {
 		p.Sentence = m.Name + " has a slow disk."
 	case base.ProblemPaused:
 		p.Sentence = m.Name + " was recently paused."
+	case base.ProblemMemoryLow:
+		p.Sentence = m.Name + " needs more memory."
+		next = step{
+			Title:   "Raise the memory limit on " + m.Address + ", or delete keys and compact the history.",
+			Text:    "Memory use grows with the number of keys and revisions. This command shows where they are.",
+			Command: "etcdctl du",
+		}
 	case base.ProblemCertificate:
 		p.Sentence = m.Name + " needs a new certificate."
 		next = step{

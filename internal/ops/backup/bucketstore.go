@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -23,10 +24,8 @@ import (
 )
 
 const (
-	// partBytes is the part size of a multipart upload. S3 accepts up to 10,000 parts. An upload
-	// holds three parts in memory.
-	partBytes  = 16 << 20
-	maxCABytes = 1 << 20
+	defaultPartBytes = 16 << 20
+	maxCABytes       = 1 << 20
 )
 
 // bucketStore keeps objects in an S3 bucket. The client retries after temporary errors, up to 10
@@ -38,10 +37,12 @@ type bucketStore struct {
 	prefix       string // empty, or ends with a slash
 	sse          encrypt.ServerSide
 	storageClass string
+	partBytes    int64
 }
 
 func newBucketStore(u *url.URL, o Outside) (Store, error) {
 	s := &bucketStore{bucket: u.Host, prefix: strings.Trim(u.Path, "/")}
+	s.partBytes = cmp.Or(o.PartBytes, defaultPartBytes)
 	if s.prefix != "" {
 		s.prefix += "/"
 	}
@@ -144,17 +145,17 @@ func (s *bucketStore) failed(permission, name string, err error) error {
 func (s *bucketStore) Put(ctx context.Context, name string, r io.Reader) (int64, error) {
 	counted := &countingReader{r: r}
 	var first bytes.Buffer
-	if _, err := io.CopyN(&first, counted, partBytes+1); err != nil && !errors.Is(err, io.EOF) {
+	if _, err := io.CopyN(&first, counted, s.partBytes+1); err != nil && !errors.Is(err, io.EOF) {
 		return 0, err
 	}
 	o := minio.PutObjectOptions{
-		PartSize:             partBytes,
+		PartSize:             uint64(s.partBytes),
 		SendContentMd5:       true,
 		ServerSideEncryption: s.sse,
 		StorageClass:         s.storageClass,
 	}
 	size, body := int64(first.Len()), io.Reader(bytes.NewReader(first.Bytes())) // can be read again for a retry
-	if size > partBytes {
+	if size > s.partBytes {
 		size, body = -1, io.MultiReader(body, counted)
 		// With Content-MD5, the client would send Google the whole object in one request.
 		o.SendContentMd5 = !s3utils.IsGoogleEndpoint(*s.client.EndpointURL())

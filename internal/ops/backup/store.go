@@ -59,6 +59,9 @@ func (e *PermissionError) Unwrap() error { return e.Err }
 type Outside struct {
 	FS    vfs.FS
 	Clock clock.Clock
+	// PartBytes is the part size of a multipart upload to S3, or 0 for 16 MiB. S3 accepts up to 10,000 parts. An
+	// upload holds three parts in memory.
+	PartBytes int64
 }
 
 // OpenStore returns the store of a URL. It does not connect yet. Its errors do not quote the URL,

@@ -51,13 +51,13 @@ type conn struct {
 }
 
 type client struct {
-	name                string
-	flows               [gates][lanes]flow
-	conns               int
-	queued, queuedBytes int
-	counts              [2]counts            // for the current and the previous period
-	rejections          []*keelsonv1.Refusal // newest first; each is immutable
-	noticed             time.Time
+	name       string
+	flows      [gates][lanes]flow
+	conns      int
+	queued     int
+	counts     [2]counts            // for the current and the previous period
+	rejections []*keelsonv1.Refusal // newest first; each is immutable
+	noticed    time.Time
 }
 
 type counts struct {
@@ -118,15 +118,13 @@ type Reason uint8
 
 // The reasons for rejecting a request. docs/operate/fairness.md explains them.
 const (
-	QueueFull Reason = iota
-	Timeout
+	Timeout Reason = iota
 	Limit
-	Memory
 	reasons
 )
 
 func (r Reason) String() string {
-	return [reasons]string{"queue-full", "timeout", "limit", "memory"}[r]
+	return [reasons]string{"timeout", "limit"}[r]
 }
 
 // Rejection says why a request was not started.

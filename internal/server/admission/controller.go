@@ -18,6 +18,8 @@ type Config struct {
 	// Writes, if nonzero, fixes the window at this many writes and disables the reserve. It is meant for
 	// simulations.
 	Writes int64
+	// WindowBytes, if nonzero, limits the size of the writes in the window, even if there is only one client.
+	WindowBytes int64
 	// OnContention is called by Tick with true when requests start to wait while several clients are active, and
 	// with false ten seconds after that last happened. It must not block. May be nil.
 	OnContention func(bool)
@@ -32,20 +34,12 @@ const (
 )
 
 const (
-	// maxQueuedBytes is how many bytes of writes may wait. Above this limit, clients that hold at least an equal share
-	// of the queue are rejected; above twice the limit, all clients are rejected. When memory is short,
-	// tightQueuedBytes is used instead.
-	maxQueuedBytes   = 1 << 30
-	tightQueuedBytes = 128 << 20
 	// The periods of the gates.
 	writePeriod = 500 * time.Millisecond
 	readPeriod  = 100 * time.Millisecond
 	// outageAfter is how long the cluster may go without applying a write before we treat a backlog as an outage
 	// rather than as overload. Queued writes do not expire during an outage.
 	outageAfter = time.Second
-	// Fractions of the memory limit at which bulk reads get only one slot, and at which they may be rejected.
-	memoryTight = 0.8
-	memoryFull  = 0.9
 )
 
 // Controller admits the requests of one member. Its methods are safe for concurrent use and never block.
@@ -60,7 +54,6 @@ type Controller struct {
 	users     several[*client]
 	applied   time.Time // when the last write was applied
 	resumed   time.Time // when writes last resumed after a pause of outageAfter
-	memory    float64   // fraction of the memory limit in use
 	contended time.Time // the last tick with contention; zero after OnContention(false)
 
 	conns       map[net.Addr]*conn
@@ -95,6 +88,7 @@ func New(cfg Config, now time.Time) *Controller {
 	for i := range c.gates {
 		c.gates[i].most = maxRunning
 	}
+	c.gates[writes].maxBytes = cfg.WindowBytes
 	if cfg.Writes > 0 {
 		c.gates[writes].most = cfg.Writes
 	} else {
@@ -103,48 +97,23 @@ func New(cfg Config, now time.Time) *Controller {
 	return c
 }
 
-// SetMemory sets the fraction of the memory limit that is in use.
-func (c *Controller) SetMemory(part float64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.memory = part
-}
-
-// CheckMemory returns a *Rejection for a bulk read if the memory is nearly used up.
-func (c *Controller) CheckMemory(from Origin, r Request, now time.Time) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.Queues(from) || c.memory < memoryFull {
-		return nil
-	}
-	why := &Rejection{Memory, fmt.Sprintf("%.0f percent of the memory limit are in use", 100*c.memory)}
-	return c.rejectLocked(c.connLocked(from).client, Bulk, r.Describe(), 0, why, now)
-}
-
 // Queues reports whether requests from the given origin need tickets.
 func (c *Controller) Queues(from Origin) bool { return c.cfg.Fair && from.Addr() != nil }
 
-// Write submits the ticket of a write. If the start result is true, the caller must start the write. A non-nil
-// error is always a *Rejection. In all other cases the ticket is waiting or has already left the queue. The caller
-// must later call Applied or Leave.
-func (c *Controller) Write(t *Ticket, from Origin, now time.Time) (start bool, err error) {
+// Write submits the ticket of a write. If the start result is true, the caller must start the write. Otherwise the
+// ticket is waiting or has already left the queue. The caller must later call Applied or Leave. The queue has no
+// limit of its own, because the writes in it are charged to their clients' memory accounts.
+func (c *Controller) Write(t *Ticket, from Origin, now time.Time) (start bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if t.state == left {
-		return false, nil
+		return false
 	}
 	c.bindLocked(t, writes, from, now)
 	t.cost = writeCost + time.Duration(t.Bytes)*writeByteCost + t.conn.applying
 	t.weight = int64(t.cost)
 	c.writers.see(t.flow, now)
-	g, limit := t.gate, maxQueuedBytes
-	if c.memory >= memoryTight {
-		limit = tightQueuedBytes
-	}
-	if g.bytes >= 2*limit || g.bytes >= limit && t.conn.client.queuedBytes >= g.bytes/g.flows() {
-		return false, c.rejectTicketLocked(t, &Rejection{QueueFull, fmt.Sprintf("%d MiB of writes wait", g.bytes>>20)}, now)
-	}
-	return c.enterLocked(t, now), nil
+	return c.enterLocked(t, now)
 }
 
 // Read submits the ticket for one step of a read. If the start result is true, the caller must start the step;
@@ -178,9 +147,6 @@ func (c *Controller) resizeLocked() {
 	}
 	if c.users.yes {
 		r.window, b.window = cpus, cpus/2
-	}
-	if c.memory >= memoryTight {
-		b.window, b.reserve = 1, 0
 	}
 }
 

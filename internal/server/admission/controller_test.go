@@ -29,7 +29,7 @@ func newController() *Controller {
 func (c *Controller) put(from Origin, bytes int) *request {
 	r := &request{}
 	r.Ticket = Ticket{Request: r, Lane: Normal, Bytes: bytes}
-	r.started, r.rejection = c.Write(&r.Ticket, from, epoch)
+	r.started = c.Write(&r.Ticket, from, epoch)
 	return r
 }
 
@@ -59,7 +59,7 @@ func TestNoAllocationWithoutBacklog(t *testing.T) {
 	if n := testing.AllocsPerRun(100, func() {
 		for _, from := range clients {
 			r.Ticket = Ticket{Request: r, Lane: c.LaneOf(from, base.KeyRange{}, Normal), Bytes: 2 << 20}
-			if start, _ := c.Write(&r.Ticket, from, epoch); !start {
+			if !c.Write(&r.Ticket, from, epoch) {
 				t.Fatal("Write queued the request, want it to start at once")
 			}
 			c.Applied(&r.Ticket, time.Microsecond, epoch)
@@ -74,7 +74,7 @@ func BenchmarkWriteWithoutBacklog(b *testing.B) {
 	c, r, from := newController(), &request{}, connect(1)
 	for b.Loop() {
 		r.Ticket = Ticket{Request: r, Lane: Normal, Bytes: 300}
-		_, _ = c.Write(&r.Ticket, from, epoch)
+		c.Write(&r.Ticket, from, epoch)
 		c.Applied(&r.Ticket, time.Microsecond, epoch.Add(time.Millisecond))
 	}
 }
@@ -102,35 +102,41 @@ func TestLostWritesLeaveTheWindow(t *testing.T) {
 	}
 }
 
-func TestFullQueueRejectsItsCause(t *testing.T) {
-	c, greedy := newController(), connect(1)
-	c.fill(greedy)
-	c.put(greedy, maxQueuedBytes)
-	if a, b := c.put(greedy, 1), c.put(connect(2), 2<<20); !isRejection(a.rejection, QueueFull) || b.rejection != nil {
-		t.Errorf("got error %v for the greedy client and %v for the other, want QueueFull and nil",
-			a.rejection, b.rejection)
+func TestRejectionsAreReported(t *testing.T) {
+	c, from := newController(), connect(1)
+	c.fill(from)
+	for i := range 2 {
+		now := epoch.Add(time.Duration(i) * time.Millisecond)
+		c.rejectTicketLocked(&c.put(from, 1).Ticket, &Rejection{Timeout, "waited"}, now)
+		c.cfg.HideKeys = true
 	}
-	c.cfg.HideKeys = true
-	c.put(greedy, 1)
 	first := c.Report(epoch).Clients[0]
-	if n := c.TakeNotices(); first.Name != "10.0.0.1" || first.Refused != 2 || first.Queued != 2 || len(n) != 1 ||
+	if n := c.TakeNotices(); first.Name != "10.0.0.1" || first.Refused != 2 || first.Queued != 1 || len(n) != 1 ||
 		first.Refusals[0].Request != "Put" || first.Refusals[1].Request != "Put k" {
-		t.Errorf("got report %v and notices %v, want 10.0.0.1 with 2 rejected and 2 queued writes, and 1 notice",
+		t.Errorf("got report %v and notices %v, want 10.0.0.1 with 2 rejected writes, 1 queued write and 1 notice",
 			first, n)
 	}
 }
 
-func TestBurstIsRejectedOnlyWhenMemoryIsShort(t *testing.T) {
-	c, from := newController(), connect(1)
-	c.fill(from)
+func TestWindowBytes(t *testing.T) {
+	c, from := New(Config{Fair: true, WindowBytes: 4 << 20}, epoch), connect(1)
+	var all []*request
 	for i := range 300 {
-		if r := c.put(from, 1<<20); r.rejection != nil {
-			t.Fatalf("write %d: got %v, want it to wait", i, r.rejection)
+		r := c.put(from, 1<<20)
+		if r.started != (i < 4) || r.rejection != nil {
+			t.Fatalf("write %d: started = %v with error %v, want 4 writes to start and the others to wait",
+				i, r.started, r.rejection)
 		}
+		all = append(all, r)
 	}
-	c.SetMemory(memoryTight)
-	if r := c.put(from, 1<<20); !isRejection(r.rejection, QueueFull) {
-		t.Errorf("when memory is short: got %v, want a full queue", r.rejection)
+	c.Applied(&all[0].Ticket, 0, epoch)
+	c.Dispatch(epoch)
+	if !all[4].started || all[5].started {
+		t.Errorf("after one write was applied, the next two started = %v, %v, want true, false",
+			all[4].started, all[5].started)
+	}
+	if !c.put(connect(2), 100).started {
+		t.Error("another client's small write waits, want it to start")
 	}
 }
 
@@ -173,19 +179,6 @@ func TestReadSlots(t *testing.T) {
 	}
 }
 
-func TestMemory(t *testing.T) {
-	c := newController()
-	c.SetMemory(0.85)
-	if !c.list(connect(1), Bulk).started || c.list(connect(2), Bulk).started ||
-		c.CheckMemory(connect(1), &request{}, epoch) != nil {
-		t.Error("bulk reads must wait for each other")
-	}
-	c.SetMemory(0.95)
-	if !isRejection(c.CheckMemory(connect(1), &request{}, epoch), Memory) || !c.put(connect(1), 1).started {
-		t.Error("only bulk reads must be refused")
-	}
-}
-
 func TestClientsAreBoundedAndForgotten(t *testing.T) {
 	c := newController()
 	for host := range 3 * maxClients {
@@ -209,7 +202,7 @@ func TestWritesExpireOnlyUnderOverload(t *testing.T) {
 		c, from, vital := newController(), connect(1), &request{}
 		normal, _ := c.fill(from)
 		vital.Ticket = Ticket{Request: vital, Lane: Vital}
-		vital.started, vital.rejection = c.Write(&vital.Ticket, from, epoch)
+		vital.started = c.Write(&vital.Ticket, from, epoch)
 		for _, second := range appliedAt {
 			c.Applied(&Ticket{}, 0, epoch.Add(time.Duration(second)*time.Second))
 		}

@@ -60,21 +60,23 @@ const maxRunning = 4096
 // block the gate forever.
 type gate struct {
 	queue
-	window  int64
-	most    int64 // maximum number of tickets in the window
-	reserve int64 // extra weight for flows far below their share
+	window   int64
+	most     int64 // maximum number of tickets in the window
+	maxBytes int64 // maximum size of the tickets in the window, or 0 for no limit
+	reserve  int64 // extra weight for flows far below their share
 
 	period uint64
 	began  time.Time // when the period began
 	loads  [2]load   // by period, modulo 2
 }
 
-type load struct{ tickets, weight, reserved int64 }
+type load struct{ tickets, weight, bytes, reserved int64 }
 
 func (g *gate) weight() int64 { return g.loads[0].weight + g.loads[1].weight }
 
 func (g *gate) hasCapacity() bool {
-	return g.weight() < g.window && g.loads[0].tickets+g.loads[1].tickets < g.most
+	return g.weight() < g.window && g.loads[0].tickets+g.loads[1].tickets < g.most &&
+		(g.maxBytes == 0 || g.loads[0].bytes+g.loads[1].bytes < g.maxBytes)
 }
 
 // fitsReserve reports whether t may overtake the waiting tickets. That is allowed if t's flow stays below half of
@@ -99,6 +101,7 @@ func (g *gate) add(t *Ticket, n int64) {
 	default:
 		l.tickets += n
 		l.weight += n * t.weight
+		l.bytes += n * int64(t.Bytes)
 	}
 }
 

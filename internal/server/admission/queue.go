@@ -34,7 +34,7 @@ type queue struct {
 		flows   flowHeap
 		tickets int
 	}
-	tickets, bytes int
+	tickets int
 }
 
 // flow is one client in one lane of a gate.
@@ -64,10 +64,8 @@ func (q *queue) push(t *Ticket) {
 
 func (q *queue) count(t *Ticket, n int) {
 	q.tickets += n
-	q.bytes += n * t.Bytes
 	q.lanes[t.Lane].tickets += n
 	t.conn.client.queued += n
-	t.conn.client.queuedBytes += n * t.Bytes
 }
 
 // schedule adds t's line to t's flow. The ticket t must be the first in its line.

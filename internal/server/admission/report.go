@@ -85,7 +85,7 @@ func (c *Controller) Report(now time.Time) *keelsonv1.AdmissionResponse {
 func (c *Controller) reportClients(out *keelsonv1.AdmissionResponse, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	out.Seconds, out.LimitsError, out.MemoryUsed = now.Sub(c.counted[1]).Seconds(), c.limitsError, c.memory
+	out.Seconds, out.LimitsError = now.Sub(c.counted[1]).Seconds(), c.limitsError
 	for _, cl := range c.clients {
 		a, b := &cl.counts[0], &cl.counts[1]
 		out.Clients = append(out.Clients, &keelsonv1.AdmissionClient{

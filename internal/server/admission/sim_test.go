@@ -70,9 +70,7 @@ func (w *world) send(s *sender) {
 	s.sent++
 	r := &write{w: w, by: s, from: s.conns[s.sent%len(s.conns)], n: s.sent, sent: w.now}
 	r.Ticket = Ticket{Request: r, Lane: s.lanes[s.sent%len(s.lanes)], Bytes: s.bytes}
-	if start, err := w.Write(&r.Ticket, r.from, w.now); err != nil {
-		w.t.Fatal(err)
-	} else if start {
+	if w.Write(&r.Ticket, r.from, w.now) {
 		_ = r.Start()
 	}
 }

@@ -67,7 +67,8 @@ type Metrics interface {
 
 // Monitor tracks the problems of a member. It is safe for concurrent use.
 type Monitor struct {
-	cfg Config
+	cfg    Config
+	checks []func() // see AddCheck
 
 	changed         chan struct{} // wakes RunCondition
 	otherGeneration chan struct{} // see OtherGeneration
@@ -111,6 +112,10 @@ func (m *Monitor) endStreams() {
 	}
 }
 
+// AddCheck adds a function that Run calls once per election timeout, which saves its owner a timer that would wake
+// an idle process. The function must be quick. AddCheck must be called before Run.
+func (m *Monitor) AddCheck(check func()) { m.checks = append(m.checks, check) }
+
 // Run monitors until the member stops.
 func (m *Monitor) Run() {
 	t := m.cfg.Clock.NewTicker(m.cfg.ElectionTimeout)
@@ -123,6 +128,9 @@ func (m *Monitor) Run() {
 			return
 		}
 		m.cfg.Guard.Run("health", func() { m.poll(&last) })
+		for _, check := range m.checks {
+			m.cfg.Guard.Run("health", check)
+		}
 		if m.cfg.Leader.Known() {
 			missed = 0
 			m.SetProblem(base.ProblemNoMajority, "")

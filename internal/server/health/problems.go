@@ -13,6 +13,7 @@ var reportOrder = []base.ProblemKind{
 	base.ProblemNoMajority,
 	base.ProblemDiskSlow,
 	base.ProblemPaused,
+	base.ProblemMemoryLow,
 	base.ProblemCertificate,
 }
 

@@ -151,6 +151,10 @@ func newServerMetrics(f families) ServerMetrics {
 				"keelson_server_paused",
 				"1 for a minute after the process was paused for several seconds, else 0.",
 			),
+			"memory_low": f.gauge(
+				"keelson_server_memory_low",
+				"1 while the index and the leases leave clients too little of the memory limit, else 0.",
+			),
 			"certificate_ends": f.gauge(
 				"keelson_server_certificate_ends",
 				"1 while one of this member's certificates has expired or expires within 30 days, else 0.",

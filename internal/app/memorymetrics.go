@@ -1,0 +1,42 @@
+package app
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"keelson/internal/base/memory"
+)
+
+// memoryCollector returns the metrics of the memory limit and of the clients' budget.
+func (m *Member) memoryCollector() prometheus.Collector {
+	desc := func(name, help string, labels ...string) *prometheus.Desc {
+		return prometheus.NewDesc(name, help, labels, nil)
+	}
+	limit := desc("keelson_memory_limit_bytes", "Memory limit of this member.")
+	state := desc("keelson_memory_state_bytes", "Estimated memory of the index, the leases and the tokens.")
+	budget := desc("keelson_memory_budget_bytes", "Memory that all clients together may hold.")
+	held := desc("keelson_memory_held_bytes", "Memory that clients hold.", "purpose")
+	waiting := desc("keelson_memory_waiting_requests", "Number of requests waiting for memory.")
+	waits := desc("keelson_memory_waits_total", "Total number of times that a request had to wait for memory.")
+	resets := desc("keelson_memory_resets_total",
+		"Total number of times that the stalled streams of a connection were reset to free memory.")
+	evictions := desc("keelson_memory_evictions_total", "Total number of connections closed to free memory.")
+	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
+		gauge := func(d *prometheus.Desc, value int64, labels ...string) {
+			out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(value), labels...)
+		}
+		counter := func(d *prometheus.Desc, value int64) {
+			out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(value))
+		}
+		s := m.Memory.Stats()
+		gauge(limit, m.plan.limit)
+		gauge(state, m.stateBytes())
+		gauge(budget, s.Total)
+		for purpose, bytes := range s.ByPurpose {
+			gauge(held, bytes, memory.Purpose(purpose).String())
+		}
+		gauge(waiting, int64(s.Waiting))
+		counter(waits, s.Waits)
+		counter(resets, s.Resets)
+		counter(evictions, s.Evictions)
+	})
+}
