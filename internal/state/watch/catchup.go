@@ -114,7 +114,8 @@ func (h *Hub) nextPass() *pass {
 		return nil
 	}
 	p := &pass{hub: h, view: h.cfg.Source(), byWanted: map[wanted]*collector{}}
-	p.chunk, p.maxBytes = h.watcherLimit()/2, h.passLimit()
+	h.refreshLimitsLocked()
+	p.chunk, p.maxBytes = h.limits.watcher/2, h.passLimit()
 	if h.cfg.Memory.IsTight() {
 		p.chunk = min(p.chunk, largeBytes) // small responses are more likely to be paid for without waiting
 	}

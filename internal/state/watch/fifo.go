@@ -13,6 +13,9 @@ func (f *fifo[T]) len() int { return f.n }
 
 func (f *fifo[T]) cap() int { return len(f.buf) }
 
+// isFull reports whether the next push has to grow the buffer.
+func (f *fifo[T]) isFull() bool { return f.n == len(f.buf) }
+
 func (f *fifo[T]) push(v T) {
 	if f.n == len(f.buf) {
 		f.grow()

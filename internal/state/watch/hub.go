@@ -101,7 +101,18 @@ func (h *Hub) streamLimit() int  { return h.scale(h.cfg.StreamBytes, 8) }
 func (h *Hub) watcherLimit() int { return h.scale(h.cfg.WatcherBytes, 64) }
 
 func (h *Hub) scale(limit int, divisor uint64) int {
-	return int(min(uint64(limit), uint64(h.cfg.Memory.Total())/divisor))
+	return int(min(uint64(limit), uint64(h.cfg.Memory.Total())/divisor+1))
+}
+
+// queueLimits is a copy of what decides whether a queue is full, which is checked for each delivery.
+type queueLimits struct {
+	watcher, stream int
+	short           bool
+}
+
+// refreshLimitsLocked is called before events are queued.
+func (h *Hub) refreshLimitsLocked() {
+	h.limits = queueLimits{watcher: h.watcherLimit(), stream: h.streamLimit(), short: h.short.Load()}
 }
 
 // Hub delivers the applied changes of a member to its watch streams. Methods may be called from any
@@ -131,6 +142,7 @@ type Hub struct {
 
 	// Guarded by mu.
 	closed        bool
+	limits        queueLimits
 	matched       int64 // all events up to here are queued for synced watchers; only the matcher advances it
 	compacted     int64 // newest known compaction; -1 if none
 	streams       map[*Stream]struct{}

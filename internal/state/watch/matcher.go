@@ -38,7 +38,8 @@ func (h *Hub) matchBatch(b base.Batch) {
 func (h *Hub) matchSomeLocked(events []base.Event) []base.Event {
 	r := &h.round
 	r.upTo = h.matched
-	limit := min(roundBytes, h.watcherLimit()/2)
+	h.refreshLimitsLocked()
+	limit := min(roundBytes, h.limits.watcher/2)
 	for revisions := 0; len(events) > 0; revisions++ {
 		main := events[0].Rev.Main
 		n := 1
@@ -196,7 +197,7 @@ func (h *Hub) queueChainLocked(c *chain) {
 		switch {
 		case w.next > first:
 			r.late = append(r.late, w)
-		case s.isFullLocked(w):
+		case s.mayBeFullLocked(w, &h.limits) && s.isFullLocked(w):
 			s.parkLocked(w)
 			r.full = append(r.full, w)
 		default:

@@ -22,19 +22,22 @@ const queueKeepSlots = 4
 func (s *Stream) keepSlotsLocked() int { return max(queueKeepSlots, 2*s.population) }
 
 // isFullLocked reports whether w has to wait. Each condition implies that something is queued whose removal
-// will end the wait.
+// will end the wait. Both Hub.mu and Stream.mu must be held.
 func (s *Stream) isFullLocked(w *watcher) bool {
-	h := s.hub
+	l := &s.hub.limits
 	switch {
-	case s.queue.len() == 0:
-		return false
-	case w.pendingBytes >= h.watcherLimit(), s.pendingBytes >= h.streamLimit():
+	case w.pendingBytes >= l.watcher, s.pendingBytes >= l.stream:
 		return true
-	case s.queue.len() == s.queue.cap() && !s.mayGrowQueueLocked():
+	case s.queue.isFull() && !s.mayGrowQueueLocked():
 		return true
 	}
 	// Queued events are only a cache of history, so a client under pressure gets no more than one round ahead.
-	return s.pendingBytes >= roundBytes && h.short.Load() && s.account.Pressure() != memory.None
+	return l.short && s.pendingBytes >= roundBytes && s.account.Pressure() != memory.None
+}
+
+// mayBeFullLocked returns false if isFullLocked certainly would. Unlike isFullLocked, it is small enough to be inlined.
+func (s *Stream) mayBeFullLocked(w *watcher, l *queueLimits) bool {
+	return w.pendingBytes >= l.watcher || s.pendingBytes >= l.stream || l.short || s.queue.isFull()
 }
 
 // pushEventsLocked queues b for w. The caller must have counted the response with Hub.hold, and must hold
@@ -46,7 +49,7 @@ func (s *Stream) pushEventsLocked(w *watcher, b *body, header int64) {
 		s.lastPushed = b
 	}
 	s.linkLocked(w)
-	grows := s.queue.len() == s.queue.cap()
+	grows := s.queue.isFull()
 	s.queue.push(queuedResponse{w: w, body: b, header: header, charge: int32(charge)})
 	if grows {
 		s.chargeQueueLocked()
