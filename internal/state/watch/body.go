@@ -55,8 +55,8 @@ func (b *body) part() float64 {
 	return float64(b.size()) / float64(b.refs.Load())
 }
 
-// hold adds a reference to b for each of the watchers. The first reference charges b to the pool, or else to one
-// of the watchers' streams. If nobody can pay, hold adds nothing and returns false. Hub.mu must be held.
+// hold adds a reference to b for each of the watchers. The first reference charges b to the pool, or else to
+// the watchers' streams. If nobody can pay, hold adds nothing and returns false. Hub.mu must be held.
 func (h *Hub) hold(b *body, watchers ...*watcher) bool {
 	n := int32(len(watchers))
 	paid := b.refs.Add(n) > n
@@ -64,7 +64,7 @@ func (h *Hub) hold(b *body, watchers ...*watcher) bool {
 		paid = h.events.tryAdd(b.size())
 	}
 	if !paid {
-		paid = billAny(watchers, b.size())
+		paid = h.billReceivers(watchers, b.size())
 	}
 	if !paid {
 		b.refs.Add(-n)

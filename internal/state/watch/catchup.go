@@ -75,9 +75,10 @@ type collector struct {
 	body      *body   // all collected events joined together; set when they are queued
 	bytes     int
 	revisions int
-	whole     int // number of collected events whose revision is complete
-	partial   int // number of events found in the revision being read
-	needs     int // memory for the next revision if it had to be measured, otherwise 0
+	whole     int  // number of collected events whose revision is complete
+	partial   int  // number of events found in the revision being read
+	needs     int  // memory for the next revision if it had to be measured, otherwise 0
+	unpaid    bool // nobody can pay for the body
 	full      bool
 	err       error // why the watcher's next event cannot be read; if set, the full field is also set
 }
@@ -232,6 +233,9 @@ func (p *pass) isDone() bool {
 // match adds ev to the collectors that want it.
 func (p *pass) match(ev *base.Event) {
 	p.events++
+	if !p.measuring {
+		p.charge()
+	}
 	var shared sharedEvent
 	prevs := prevReader{view: p.view}
 	p.hits = p.set.appendMatches(p.hits[:0], ev.Key)
@@ -264,7 +268,6 @@ func (p *pass) match(ev *base.Event) {
 	}
 	if bytes := shared.bytes(); bytes > 0 && !p.measuring {
 		p.bytes += bodyBytes + bytes
-		p.charge()
 	}
 	for _, w := range p.stopped {
 		p.set.remove(w)
@@ -288,8 +291,9 @@ func (p *pass) collect(l *collector, event *body) {
 	p.bytes += eventBytes
 }
 
-// charge pays for the collected events. Up to the limit of a pass it does so whatever the pressure, so that history
-// can always be read. If there is no memory beyond that, it drops the current revision and starts measuring.
+// charge pays for the collected events before another is read. Up to the limit of a pass it does so whatever
+// the pressure, so that history can always be read. If there is no memory beyond that, it drops the current revision
+// and starts measuring.
 func (p *pass) charge() {
 	h := p.hub
 	more := p.bytes - p.charged
@@ -470,7 +474,7 @@ func (p *pass) queue(w *watcher, l *collector, header int64) (needs int) {
 		p.hub.holdGranted(l.body, p.grant)
 		p.grant = nil
 	} else {
-		held := p.hub.hold(l.body, w)
+		held := p.hold(w, l)
 		if !held {
 			return sizeOf(l.found)
 		}
@@ -480,4 +484,25 @@ func (p *pass) queue(w *watcher, l *collector, header int64) (needs int) {
 	defer s.mu.Unlock()
 	s.pushEventsLocked(w, l.body, header)
 	return 0
+}
+
+// hold adds w's reference to the collector's body, like Hub.hold. All the watchers that use the collector may share
+// the cost if w cannot pay alone.
+func (p *pass) hold(w *watcher, l *collector) bool {
+	held := p.hub.hold(l.body, w)
+	if held || l.unpaid {
+		return held
+	}
+	var receivers []*watcher
+	for _, other := range p.collectors {
+		if other.source == l && other.w.state == scanning {
+			receivers = append(receivers, other.w)
+		}
+	}
+	held = p.hub.hold(l.body, receivers...)
+	if held {
+		p.hub.drop(l.body, int32(len(receivers)-1)) // the others add their references when they get their turn
+	}
+	l.unpaid = !held
+	return held
 }

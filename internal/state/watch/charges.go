@@ -16,8 +16,8 @@ import (
 // thousandth each, and the last one that has not read it pays for all of it. A stream's bill is subtracted from
 // the pool, and returns to the pool when the stream has sent everything.
 //
-// While memory is short the pool does not grow. An event is then queued only if one of its receivers can be billed
-// for it at once. Otherwise they read it from history, where they wait for memory; see grant.go.
+// While memory is short the pool does not grow. An event is then queued only if its receivers can be billed for
+// it at once. Otherwise they read it from history, where they wait for memory; see grant.go.
 
 // accountName is the client that owns the hub's account in the budget's reports.
 const accountName = "(watch events)"
@@ -79,22 +79,41 @@ func (s *Stream) mayGrowQueueLocked() bool {
 	return more <= 0 || s.account.Fits(more)
 }
 
-// billAny bills the first of the watchers' streams that can pay for n bytes. It reports whether there was one.
-func billAny(watchers []*watcher, n int) bool {
-	for i, w := range watchers {
-		s := w.stream
-		if i > 0 && s.account == watchers[i-1].stream.account {
-			continue
-		}
-		paid := s.account.TryGrow(memory.Watches, n)
-		if paid {
-			s.mu.Lock()
-			s.billed += n
-			s.mu.Unlock()
-			return true
+// billReceivers bills the watchers' streams for n bytes that they share, and reports whether they could pay. The first
+// stream usually pays for everything, which is cheapest. Otherwise the cost is split, so that many small clients can
+// receive a large event, and any stream that can pays for those that cannot.
+func (h *Hub) billReceivers(watchers []*watcher, n int) bool {
+	left := n - watchers[0].stream.tryBill(n)
+	for _, split := range [...]bool{true, false} {
+		for rest := watchers; len(rest) > 0 && left > 0; {
+			s, same := rest[0].stream, 1
+			for same < len(rest) && rest[same].stream.account == s.account {
+				same++
+			}
+			part := left
+			if split {
+				part = (left*same + len(rest) - 1) / len(rest)
+			}
+			left -= s.tryBill(part)
+			rest = rest[same:]
 		}
 	}
-	return false
+	if left > 0 {
+		h.events.add(left - n) // what has been paid is a credit until the next bill
+	}
+	return left == 0
+}
+
+// tryBill adds n bytes to the stream's bill if its account can grow. It returns n if it did, and otherwise 0.
+func (s *Stream) tryBill(n int) int {
+	paid := s.account.TryGrow(memory.Watches, n)
+	if !paid {
+		return 0
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.billed += n
+	return n
 }
 
 // moveToStream moves a charge of n bytes from the pool to the stream's account, or back if n is negative. It releases

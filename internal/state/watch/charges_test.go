@@ -105,6 +105,34 @@ func TestSharedEventCountsOnce(t *testing.T) {
 	}
 }
 
+// TestSmallClientsSplitLargeEvent checks that connections none of which could pay for an event get one copy of it
+// together while memory is short, both live and from history.
+func TestSmallClientsSplitLargeEvent(t *testing.T) {
+	const many = 500
+	for name, live := range map[string]bool{"live": true, "history": false} {
+		t.Run(name, func(t *testing.T) {
+			withBudget(t, Config{Workers: 1}, 32*mib, func(h *harness) {
+				h.hog(13 * mib)
+				for range many {
+					h.watch(h.account("fleet", nil), CreateRequest{KeyRange: single("k")})
+				}
+				if h.accounts[0].Fits(mib) {
+					t.Fatal("one connection can pay for the event, so the test checks nothing")
+				}
+				batch := h.store.apply(put("k", strings.Repeat("v", mib)))
+				if !live {
+					batch.Events = nil
+				}
+				h.hub.Publish(batch)
+				h.settle()
+				if st := h.hub.Stats(); st.SlowWatchers != 0 || st.PendingEvents != many || st.PendingBytes > 2*mib {
+					t.Errorf("Stats() = %+v, want one copy of the event queued for %d synced watchers", st, many)
+				}
+			})
+		})
+	}
+}
+
 // TestUnreadEventsStayWithinBudget checks that many streams that do not read cannot take the memory that other clients
 // are promised, that a reader is served meanwhile, and that nothing is lost when they continue.
 func TestUnreadEventsStayWithinBudget(t *testing.T) {
