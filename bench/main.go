@@ -12,6 +12,7 @@ import (
 	"keelson/bench/internal/compare"
 	"keelson/bench/internal/failover"
 	"keelson/bench/internal/fairness"
+	"keelson/bench/internal/memory"
 	"keelson/bench/internal/million"
 	"keelson/bench/internal/restore"
 	"keelson/bench/internal/snapshot"
@@ -26,6 +27,7 @@ var benchmarks = []struct {
 	{"million", "startup time, memory and list cost with a million keys", million.Main},
 	{"big", "ten million keys and 20 GB of values; needs 30 GB of disk space", big.Main},
 	{"fairness", "the latency of a modest client next to a greedy one", fairness.Main},
+	{"memory", "whether hostile or heavy clients take a member past its memory limit", memory.Main},
 	{"failover", "how long writes wait when the leader is lost", failover.Main},
 	{"catchup", "a member that is gigabytes behind catches up under load", catchup.Main},
 	{"snapshot", "the effect of a snapshot download on writes", snapshot.Main},

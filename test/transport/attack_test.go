@@ -128,9 +128,12 @@ type attacker struct {
 	victim  *victim
 	heldUp  atomic.Int64 // connections that the server no longer reads
 	failure atomic.Pointer[error]
+	// wireToken is sent with every request on a raw connection, unless it is empty.
+	wireToken string
 
 	mu    sync.Mutex
 	conns []*wire
+	left  bool           // the leave method has been called
 	cut   map[string]int // connections that the server ended, by the code of its GOAWAY
 }
 
@@ -165,7 +168,11 @@ func (a *attacker) connect() (*wire, bool) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	w.limit = stallLimit
+	if a.left {
+		w.Close()
+		return nil, false
+	}
+	w.limit, w.token = stallLimit, a.wireToken
 	a.conns = append(a.conns, w)
 	return w, true
 }
@@ -173,6 +180,7 @@ func (a *attacker) connect() (*wire, bool) {
 func (a *attacker) leave() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.left = true
 	for _, w := range a.conns {
 		w.Close()
 	}

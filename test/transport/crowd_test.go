@@ -16,14 +16,20 @@ import (
 // within loadTime.
 type load struct {
 	name     string
-	memory   int64                // limit on peak resident memory, in MiB
-	short    bool                 // part of TestCrowd
-	json     bool                 // the other client calls over JSON
-	restarts bool                 // whether the run function restarts the member
-	files    int                  // limit of the member's file descriptors, if not 0
+	short    bool // part of TestCrowd and of the short form of TestMemoryLimit
+	json     bool // the other client also calls over JSON
+	auth     bool // the fill function enables authentication
+	restarts bool // whether the run function restarts the member
+	files    int  // limit of the member's file descriptors, if not 0
+	// minLimit is the lowest memory limit, in MiB, at which a member promises to withstand the load. It is set only
+	// if the load stores more keys than a smaller member can index, or if a single request needs that much.
+	minLimit int64
 	fill     func(c *crowd) error // runs before the measurement; may be nil
 	run      func(c *crowd)
 }
+
+// limit returns the memory limit, in MiB, of a member that gets only this load.
+func (l load) limit() int64 { return max(512, l.minLimit) }
 
 const (
 	slowestCall = 250 * time.Millisecond // promised latency of the other client, on a machine that is otherwise idle
@@ -36,7 +42,7 @@ const etcd = "etcd"
 
 func loads() []load {
 	nothing := []load{
-		{name: "nothing", memory: 256, run: (*crowd).linger},
+		{name: "nothing", run: (*crowd).linger},
 	} // the latency of the other client without a load
 	return slices.Concat(
 		nothing,
@@ -52,11 +58,12 @@ func loads() []load {
 		jsonLoads(),
 		frameLoads(),
 		connectionLoads(),
+		hoardingLoads(),
 	)
 }
 
 // TestCrowd runs some of the workloads. It checks results that do not depend on timing: the member still
-// runs, its memory stays below the limit, and an ordinary client gets a response to every call.
+// runs, its anonymous memory stays below --memory-limit, and an ordinary client gets a response to every call.
 func TestCrowd(t *testing.T) {
 	for _, l := range loads() {
 		if !l.short {
@@ -67,8 +74,8 @@ func TestCrowd(t *testing.T) {
 			if o.err != nil {
 				t.Error(o.err)
 			}
-			if o.peak > l.memory {
-				t.Errorf("%d MiB of memory, the bound is %d", o.peak, l.memory)
+			if o.anonymous >= l.limit() {
+				t.Errorf("peak anonymous memory is %d MiB, want less than the limit of %d MiB", o.anonymous, l.limit())
 			}
 		})
 	}
@@ -82,7 +89,7 @@ func BenchmarkCrowd(b *testing.B) {
 		engines = []string{etcd, keelson}
 	}
 	fmt.Println(
-		"\n| load | worst call, ms | machine, ms | p99, ms | CPU, s | memory, MiB | without files | bound | our answers | promise |\n|---|---|---|---|---|---|---|---|---|---|",
+		"\n| load | worst call, ms | machine, ms | p99, ms | CPU, s | memory, MiB | without files | limit | our answers | promise |\n|---|---|---|---|---|---|---|---|---|---|",
 	)
 	for _, l := range loads() {
 		seen := map[string]outcome{}
@@ -106,16 +113,16 @@ func BenchmarkCrowd(b *testing.B) {
 				}
 			}
 			fmt.Printf("| %s | %s | %d | %s | %s |\n",
-				l.name, strings.Join(cells, " | "), l.memory, ours.responses, l.judge(ours))
+				l.name, strings.Join(cells, " | "), l.limit(), ours.responses, l.judge(ours))
 		}
 	}
 }
 
 // outcome holds the other client's latency and the member's memory use and CPU time.
 type outcome struct {
-	slowest, p99 time.Duration // latency of the other client's puts and gets, which run one at a time
+	slowest, p99 time.Duration // latency of the other client's calls, which run one at a time
 	peak         int64         // resident memory, MiB
-	anonymous    int64         // the same without mapped files, sampled every 10 ms
+	anonymous    int64         // the same without mapped files, since startup; see sampleInterval
 	machine      time.Duration // longest delay of a process that only sleeps and syncs, see probe
 	cpu          time.Duration
 	responses    string
@@ -137,7 +144,7 @@ func (l load) judge(o outcome) string {
 	if o.slowest > slowestCall {
 		broken = append(broken, "late")
 	}
-	if o.peak > l.memory {
+	if o.anonymous >= l.limit() {
 		broken = append(broken, "memory")
 	}
 	if broken == nil {
@@ -149,7 +156,7 @@ func (l load) judge(o outcome) string {
 // against runs the load on a new member.
 func (l load) against(t testing.TB, engine string) outcome {
 	t.Helper()
-	m := startMember(t, engine, l.files)
+	m := startCluster(t, memberConfig{engine: engine, files: l.files, limit: l.limit()}, 1)[0]
 	c, leave := newCrowd(t, m)
 	defer leave()
 	if l.fill != nil {

@@ -14,7 +14,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 )
@@ -48,7 +47,7 @@ type crowd struct {
 	ctx       context.Context // ends after loadLimit, or at the end of the load
 	conn      *grpc.ClientConn
 	kv        pb.KVClient
-	token     string // root's token, if the fill function has enabled authentication
+	token     string // sent with every call, unless it is empty; see enableAuth
 }
 
 // newCrowd connects to a member that is starting up, and returns once the member serves requests.
@@ -74,6 +73,28 @@ func newCrowd(t testing.TB, m *member) (c *crowd, leave func()) {
 	}
 }
 
+// fork returns clients that send the given token, and that have their own connections and their own count of
+// responses. They disconnect when ctx ends.
+func (c *crowd) fork(ctx context.Context, token string) *crowd {
+	a := &attacker{server: c.server, victim: c.victim, wireToken: token, cut: map[string]int{}}
+	context.AfterFunc(ctx, a.leave)
+	f := &crowd{attacker: a, member: c.member, ctx: ctx, token: token}
+	f.conn = f.dial()
+	f.kv = pb.NewKVClient(f.conn)
+	return f
+}
+
+// GetRequestMetadata implements credentials.PerRPCCredentials.
+func (c *crowd) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	if c.token == "" {
+		return nil, nil
+	}
+	return map[string]string{"token": c.token}, nil
+}
+
+// RequireTransportSecurity implements credentials.PerRPCCredentials.
+func (c *crowd) RequireTransportSecurity() bool { return false }
+
 // maxResponseBytes limits the clients' memory use. Clients reject longer responses without reading them.
 const maxResponseBytes = 256 << 20
 
@@ -82,6 +103,7 @@ func (c *crowd) dial() *grpc.ClientConn {
 	conn, err := grpc.NewClient(
 		"passthrough:///"+c.member.Plain,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithPerRPCCredentials(c),
 		quickly,
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 	)
@@ -102,12 +124,7 @@ func (c *crowd) call(conn *grpc.ClientConn, method string, request proto.Message
 }
 
 func (c *crowd) send(conn *grpc.ClientConn, method string, body []byte, options ...grpc.CallOption) error {
-	return conn.Invoke(
-		metadata.AppendToOutgoingContext(c.ctx, "token", c.token),
-		method,
-		body,
-		nil,
-		append(options, grpc.ForceCodec(discard{}))...)
+	return conn.Invoke(c.ctx, method, body, nil, append(options, grpc.ForceCodec(discard{}))...)
 }
 
 // discard is a codec that sends messages as raw bytes and discards the responses.
@@ -129,13 +146,21 @@ func (c *crowd) recordResult(err error) {
 	c.wasCut(code)
 }
 
-// post sends JSON and discards the response.
-func (c *crowd) post(ctx context.Context, path string, body io.Reader) (code int, err error) {
+// startPost sends JSON and returns the response, whose body the caller must close.
+func (c *crowd) startPost(ctx context.Context, path string, body io.Reader) (*http.Response, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.member.Plain+path, body)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	resp, err := http.DefaultClient.Do(r)
+	if c.token != "" {
+		r.Header.Set("Authorization", c.token)
+	}
+	return http.DefaultClient.Do(r)
+}
+
+// post sends JSON and discards the response.
+func (c *crowd) post(ctx context.Context, path string, body io.Reader) (code int, err error) {
+	resp, err := c.startPost(ctx, path, body)
 	if err != nil {
 		return 0, err
 	}
@@ -148,14 +173,27 @@ func (c *crowd) post(ctx context.Context, path string, body io.Reader) (code int
 func (c *crowd) repeat(n int, f func(conn *grpc.ClientConn)) {
 	until := time.Now().Add(loadTime)
 	parallel(n, func(int) {
-		for conn := c.dial(); time.Now().Before(until) && c.member.died() == nil; {
+		for conn := c.dial(); c.continues(until); {
 			f(conn)
 		}
 	})
 }
 
+// continues reports whether a load that repeats requests until the given time should send another one.
+func (c *crowd) continues(until time.Time) bool {
+	return time.Now().Before(until) && c.ctx.Err() == nil && c.member.died() == nil
+}
+
 // linger keeps everything open for loadTime.
-func (c *crowd) linger() { time.Sleep(loadTime) }
+func (c *crowd) linger() { c.sleep(loadTime) }
+
+// sleep waits for the given time, or until the load is ended.
+func (c *crowd) sleep(d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-c.ctx.Done():
+	}
+}
 
 // text returns n bytes that compress to about a third, like JSON.
 func text(n int) []byte {
@@ -183,7 +221,7 @@ func (c *crowd) putMany(prefix string, n, size int, lease int64) error {
 				for i := from; i < min(from+each, n); i++ {
 					t.Success = append(t.Success, put(fmt.Sprintf("%s%08d", prefix, i), value, lease))
 				}
-				if _, err := c.kv.Txn(metadata.AppendToOutgoingContext(c.ctx, "token", c.token), &t); err != nil {
+				if _, err := c.kv.Txn(c.ctx, &t); err != nil {
 					errs <- err
 					return
 				}

@@ -29,13 +29,12 @@ func fanOutLoads() []load {
 	}
 	election := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), "f")
 	return []load{
-		{name: "5,000 unread watch streams, 3 puts of 1 MB", memory: 512, short: true, run: unreadStreams(5000)},
+		{name: "5,000 unread watch streams, 3 puts of 1 MB", short: true, run: unreadStreams(5000)},
 		{
-			name:   "gzip: 5,000 unread watch streams, 3 puts of 1 MB",
-			memory: 512,
-			run:    unreadStreams(5000, grpc.UseCompressor(gzip.Name)),
+			name: "gzip: 5,000 unread watch streams, 3 puts of 1 MB",
+			run:  unreadStreams(5000, grpc.UseCompressor(gzip.Name)),
 		},
-		{name: "a delete of 30 MB from history, 200 times unread", memory: 1536, short: true, fill: func(c *crowd) error {
+		{name: "a delete of 30 MB from history, 200 times unread", short: true, fill: func(c *crowd) error {
 			defer c.deleteBelow("f/")
 			return filled("f/", 30, 1<<20)(c)
 		}, run: func(c *crowd) {
@@ -45,9 +44,8 @@ func fanOutLoads() []load {
 			}
 		}},
 		{
-			name:   "10,000 overlapping watchers, delete of 40,000 keys",
-			memory: 1024,
-			fill:   filled("f/", 40_000, 10),
+			name: "10,000 overlapping watchers, delete of 40,000 keys",
+			fill: filled("f/", 40_000, 10),
 			run: func(c *crowd) {
 				c.createWatchers(10_000, func(i int) *pb.WatchCreateRequest {
 					return &pb.WatchCreateRequest{Key: from, RangeEnd: fmt.Append(to[:2:2], i)}
@@ -56,16 +54,19 @@ func fanOutLoads() []load {
 				c.linger()
 			},
 		},
-		{name: "3,000 watchers with keys of 1 MB", memory: 1024, run: func(c *crowd) {
+		{name: "3,000 watchers with keys of 1 MB", run: func(c *crowd) {
 			key := text(1 << 20)
 			c.createWatchers(3000, func(int) *pb.WatchCreateRequest { return &pb.WatchCreateRequest{Key: key} })
 		}},
-		{name: "5,000 unread observers, a leader of 1 MB", memory: 1024, short: true, run: func(c *crowd) {
+		{name: "5,000 unread observers, a leader of 1 MB", short: true, run: func(c *crowd) {
 			lead := func(size int) { c.call(c.conn, kvPut, &pb.PutRequest{Key: []byte("f/1"), Value: text(size)}) }
 			lead(1)
 			conn := c.dial()
 			for range 2500 {
-				c.recordResult(c.unread(conn, "/v3electionpb.Election/Observe", election).RecvMsg(nil))
+				s := c.unread(conn, "/v3electionpb.Election/Observe", election)
+				if s != nil {
+					c.recordResult(s.RecvMsg(nil))
+				}
 			}
 			lead(1 << 20)
 			for range 2500 {
@@ -74,11 +75,10 @@ func fanOutLoads() []load {
 			c.linger()
 		}},
 		{
-			name:   "lease with 30 MB of keys: asked for 500 times, unread",
-			memory: 1024,
-			short:  true,
+			name:  "lease with 30 MB of keys: asked for 500 times, unread",
+			short: true,
 			fill: func(c *crowd) error {
-				_, err := pb.NewLeaseClient(c.conn).LeaseGrant(c.ctx, &pb.LeaseGrantRequest{ID: 9, TTL: 9000})
+				err := c.grant(9)
 				for i := 0; i < 30 && err == nil; i++ {
 					_, err = c.kv.Put(c.ctx, &pb.PutRequest{Key: text(1 << 20), Lease: 9})
 				}
@@ -92,7 +92,7 @@ func fanOutLoads() []load {
 				c.linger()
 			},
 		},
-		{name: "renewals on 1,000 streams, unread", memory: 1024, run: func(c *crowd) {
+		{name: "renewals on 1,000 streams, unread", run: func(c *crowd) {
 			renewals := bytes.Repeat(framed(marshal(&pb.LeaseKeepAliveRequest{ID: 9})), 2000)
 			until := time.Now().Add(2 * loadTime)
 			flood{connections: 1, rounds: 1000, reads: true, round: func(w *wire) {
@@ -105,7 +105,7 @@ func fanOutLoads() []load {
 			}}.run(c.attacker)
 			c.linger()
 		}},
-		{name: "10 keys of 1 MB: 1,000 unread lists and streams", memory: 1024, fill: func(c *crowd) (err error) {
+		{name: "10 keys of 1 MB: 1,000 unread lists and streams", fill: func(c *crowd) (err error) {
 			for i := 0; i < 10 && err == nil; i++ {
 				_, err = c.kv.Put(c.ctx, &pb.PutRequest{Key: append([]byte("f/"), text(1<<20)...)})
 			}
@@ -121,13 +121,13 @@ func fanOutLoads() []load {
 			}
 			c.linger()
 		}},
-		{name: "metrics, 8,000 times unread", memory: 512, run: func(c *crowd) {
+		{name: "metrics, 8,000 times unread", run: func(c *crowd) {
 			flood{connections: 1, rounds: 8000, reads: true, round: func(w *wire) {
 				w.open(true, ":method", "GET", ":scheme", "http", ":authority", "a", ":path", "/metrics")
 			}}.run(c.attacker)
 			c.linger()
 		}},
-		{name: "txn: one operation repeated 390,000 times", memory: 512, short: true, run: func(c *crowd) {
+		{name: "txn: one operation repeated 390,000 times", short: true, run: func(c *crowd) {
 			op := append(bytes.Repeat([]byte{0x22, 2, 0x0a, 0}, 390_000), marshal(put("k", nil, 0))...)
 			request := protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), op)
 			c.repeat(4, func(conn *grpc.ClientConn) { c.recordResult(c.send(conn, kvTxn, request)) })
@@ -140,7 +140,7 @@ func (c *crowd) deleteBelow(prefix string) {
 	c.call(c.conn, kvDelete, &pb.DeleteRangeRequest{Key: from, RangeEnd: to})
 }
 
-// unread starts a call with one request, and reads nothing.
+// unread starts a call with one request, and reads nothing. It returns nil if the call cannot be started.
 func (c *crowd) unread(conn *grpc.ClientConn, method string, request []byte) grpc.ClientStream {
 	s, err := conn.NewStream(c.ctx, &grpc.StreamDesc{ServerStreams: true}, method, grpc.ForceCodec(discard{}))
 	if err == nil {

@@ -58,58 +58,50 @@ func txnLoads() []load {
 
 	return []load{
 		{
-			name:   "txn: a put, 127 ranges over 20 MB",
-			memory: 1024,
-			short:  true,
-			fill:   large,
-			run:    one(append(repeated(127, all), write)...),
+			name:  "txn: a put, 127 ranges over 20 MB",
+			short: true,
+			fill:  large,
+			run:   one(append(repeated(127, all), write)...),
 		},
-		{name: "txn: 128 ranges over 20 MB", memory: 1024, short: true, fill: large, run: one(repeated(128, all)...)},
-		{name: "txn: 128 ranges over 20 MB, 8 clients", memory: 1536, fill: large, run: func(c *crowd) {
+		{name: "txn: 128 ranges over 20 MB", short: true, fill: large, run: one(repeated(128, all)...)},
+		{name: "txn: 128 ranges over 20 MB, 8 clients", fill: large, run: func(c *crowd) {
 			c.repeat(8, func(conn *grpc.ClientConn) { c.call(conn, kvTxn, &pb.TxnRequest{Success: repeated(128, all)}) })
 		}},
 		{
-			name:   "txn: a put, 127 lists of 100,000 keys",
-			memory: 1024,
-			fill:   many,
-			run:    one(append(repeated(127, keys), write)...),
+			name: "txn: a put, 127 lists of 100,000 keys",
+			fill: many,
+			run:  one(append(repeated(127, keys), write)...),
 		},
 		{
-			name:   "txn: a put, 127 times the largest of 20 MB",
-			memory: 512,
-			fill:   large,
-			run:    one(append(repeated(127, first), write)...),
+			name: "txn: a put, 127 times the largest of 20 MB",
+			fill: large,
+			run:  one(append(repeated(127, first), write)...),
 		},
 		{
-			name:   "txn: a put, 127 times the largest of 100,000",
-			memory: 512,
-			fill:   many,
-			run:    one(append(repeated(127, first), write)...),
+			name: "txn: a put, 127 times the largest of 100,000",
+			fill: many,
+			run:  one(append(repeated(127, first), write)...),
 		},
 		{
-			name:   "txn: a put, 127 ranges that find none of 100,000",
-			memory: 512,
-			fill:   many,
-			run:    one(append(repeated(127, none), write)...),
+			name: "txn: a put, 127 ranges that find none of 100,000",
+			fill: many,
+			run:  one(append(repeated(127, none), write)...),
 		},
-		{name: "txn: 1,260 compares over 20,000 keys", memory: 512, fill: filled("t/", 20_000, 10), run: func(c *crowd) {
+		{name: "txn: 1,260 compares over 20,000 keys", fill: filled("t/", 20_000, 10), run: func(c *crowd) {
 			c.call(c.conn, kvTxn, compares(1260, versions()))
 		}},
 		{
-			name:   "txn: 120 compares of values over 20 MB",
-			memory: 512,
-			fill:   large,
-			run:    func(c *crowd) { c.call(c.conn, kvTxn, compares(120, values)) },
+			name: "txn: 120 compares of values over 20 MB",
+			fill: large,
+			run:  func(c *crowd) { c.call(c.conn, kvTxn, compares(120, values)) },
 		},
 		{
-			name:   "txn: 120 compares of values, 100,000 keys",
-			memory: 512,
-			fill:   many,
-			run:    func(c *crowd) { c.call(c.conn, kvTxn, compares(120, values)) },
+			name: "txn: 120 compares of values, 100,000 keys",
+			fill: many,
+			run:  func(c *crowd) { c.call(c.conn, kvTxn, compares(120, values)) },
 		},
 		{
 			name:     "start after 1,260 compares, 20,000 keys",
-			memory:   512,
 			short:    true,
 			restarts: true,
 			fill: func(c *crowd) error {
@@ -124,14 +116,14 @@ func txnLoads() []load {
 				c.hold()
 			},
 		},
-		{name: "txn: 5 times 40,000 puts, nested", memory: 512, run: func(c *crowd) {
+		{name: "txn: 5 times 40,000 puts, nested", run: func(c *crowd) {
 			for range 5 {
 				n := 0
 				next := func() *pb.RequestOp { n++; return put(fmt.Sprint(n), nil, 0) }
 				c.call(c.conn, kvTxn, &pb.TxnRequest{Success: tree(next, 40, 40, 25)})
 			}
 		}},
-		{name: "txn: a put, 15,625 ranges over 20 MB, nested", memory: 1024, fill: large, run: func(c *crowd) {
+		{name: "txn: a put, 15,625 ranges over 20 MB, nested", fill: large, run: func(c *crowd) {
 			c.call(c.conn, kvTxn, &pb.TxnRequest{Success: append(tree(func() *pb.RequestOp { return all }, 25, 25, 25), write)})
 		}},
 	}
@@ -157,36 +149,34 @@ func gzipLoads() []load {
 	from, to := below("g/")
 	hundred := filled("g/", 100, 1<<20)
 	return []load{
-		{name: "gzip: delete of 100 MB with prev_kv", memory: 1024, short: true, fill: hundred, run: func(c *crowd) {
+		{name: "gzip: delete of 100 MB with prev_kv", short: true, fill: hundred, run: func(c *crowd) {
 			c.call(c.conn, kvDelete, &pb.DeleteRangeRequest{Key: from, RangeEnd: to, PrevKv: true}, packed)
 		}},
-		{name: "delete of 100 MB with prev_kv", memory: 1024, fill: hundred, run: func(c *crowd) {
+		{name: "delete of 100 MB with prev_kv", fill: hundred, run: func(c *crowd) {
 			c.call(c.conn, kvDelete, &pb.DeleteRangeRequest{Key: from, RangeEnd: to, PrevKv: true})
 		}},
 		{
-			name:   "gzip: puts with a prev_kv of 1 MB, 4 clients",
-			memory: 512,
-			fill:   filled("g/", 1, 1<<20),
+			name: "gzip: puts with a prev_kv of 1 MB, 4 clients",
+			fill: filled("g/", 1, 1<<20),
 			run: func(c *crowd) {
 				c.repeat(4, func(conn *grpc.ClientConn) {
 					c.call(conn, kvPut, &pb.PutRequest{Key: []byte("g/00000000"), IgnoreValue: true, PrevKv: true}, packed)
 				})
 			},
 		},
-		{name: "gzip: ranges over 100 MB, 4 clients", memory: 1536, fill: hundred, run: func(c *crowd) {
+		{name: "gzip: ranges over 100 MB, 4 clients", fill: hundred, run: func(c *crowd) {
 			c.repeat(4, func(conn *grpc.ClientConn) { c.call(conn, kvRange, everything(), packed) })
 		}},
 		{
-			name:   "gzip: txns that put and read 20 MB, 4 clients",
-			memory: 1024,
-			fill:   filled("g/", 20, 1<<20),
+			name: "gzip: txns that put and read 20 MB, 4 clients",
+			fill: filled("g/", 20, 1<<20),
 			run: func(c *crowd) {
 				c.repeat(4, func(conn *grpc.ClientConn) {
 					c.call(conn, kvTxn, &pb.TxnRequest{Success: []*pb.RequestOp{put("written", nil, 0), ranged(everything())}}, packed)
 				})
 			},
 		},
-		{name: "gzip: 50 watchers of puts of 1 MB", memory: 1024, run: func(c *crowd) { c.watchPuts(50, 5, true, packed) }},
+		{name: "gzip: 50 watchers of puts of 1 MB", run: func(c *crowd) { c.watchPuts(50, 5, true, packed) }},
 	}
 }
 
@@ -235,71 +225,64 @@ func rangeLoads() []load {
 		}
 	}
 	return []load{
-		{name: "ranges over 60 MB, 600 unread", memory: 2048, fill: filled("r/", 60, 1<<20), run: func(c *crowd) {
+		{name: "ranges over 60 MB, 600 unread", fill: filled("r/", 60, 1<<20), run: func(c *crowd) {
 			body := marshal(everything())
 			flood{connections: 60, rounds: 10, settings: shut, round: func(w *wire) { w.call(kvRange, body) }}.run(c.attacker)
 			c.linger()
 		}},
 		{
-			name:   "ranges over 100,000 keys by value, 8 clients",
-			memory: 1024,
-			fill:   hundredThousand,
-			run:    sorted(pb.RangeRequest_VALUE, 0),
+			name: "ranges over 100,000 keys by value, 8 clients",
+			fill: hundredThousand,
+			run:  sorted(pb.RangeRequest_VALUE, 0),
 		},
 		{
-			name:   "the largest of 100,000 values, 8 clients",
-			memory: 1024,
-			fill:   hundredThousand,
-			run:    sorted(pb.RangeRequest_VALUE, 1),
+			name: "the largest of 100,000 values, 8 clients",
+			fill: hundredThousand,
+			run:  sorted(pb.RangeRequest_VALUE, 1),
 		},
-		{name: "ranges that find none of 100,000, 64 clients", memory: 512, fill: hundredThousand, run: func(c *crowd) {
+		{name: "ranges that find none of 100,000, 64 clients", fill: hundredThousand, run: func(c *crowd) {
 			c.repeat(64, func(conn *grpc.ClientConn) {
 				c.call(conn, kvRange, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, MaxModRevision: 1})
 			})
 		}},
-		{name: "ranges over 100,000 keys, 32 clients", memory: 1536, fill: hundredThousand, run: func(c *crowd) {
+		{name: "ranges over 100,000 keys, 32 clients", fill: hundredThousand, run: func(c *crowd) {
 			c.repeat(32, func(conn *grpc.ClientConn) { c.call(conn, kvRange, everything()) })
 		}},
 		{
-			name:   "5,000 puts at once, prev_kv of 100 KB unread",
-			memory: 512,
-			fill:   hundredKB,
-			run:    atOnce(kvPut, rewrite(true)),
+			name: "5,000 puts at once, prev_kv of 100 KB unread",
+			fill: hundredKB,
+			run:  atOnce(kvPut, rewrite(true)),
 		},
 		{
-			name:   "5,000 txns at once, prev_kv of 100 KB unread",
-			memory: 512,
-			fill:   hundredKB,
+			name: "5,000 txns at once, prev_kv of 100 KB unread",
+			fill: hundredKB,
 			run: atOnce(kvTxn, &pb.TxnRequest{Success: []*pb.RequestOp{
 				{Request: &pb.RequestOp_RequestPut{RequestPut: rewrite(true)}}}}),
 		},
 		{
-			name:   "5,000 txns at once, a put and 100 KB unread",
-			memory: 512,
-			fill:   hundredKB,
+			name: "5,000 txns at once, a put and 100 KB unread",
+			fill: hundredKB,
 			run: atOnce(kvTxn, &pb.TxnRequest{Success: []*pb.RequestOp{
 				put("written", nil, 0), ranged(&pb.RangeRequest{Key: []byte("r/00000000")})}}),
 		},
 		{
-			name:   "5,000 ranges at once, 100 KB unread",
-			memory: 512,
-			fill:   hundredKB,
-			run:    atOnce(kvRange, &pb.RangeRequest{Key: []byte("r/00000000")}),
+			name: "5,000 ranges at once, 100 KB unread",
+			fill: hundredKB,
+			run:  atOnce(kvRange, &pb.RangeRequest{Key: []byte("r/00000000")}),
 		},
-		{name: "5,000 puts at once store 100 KB again", memory: 512, fill: hundredKB, run: func(c *crowd) {
+		{name: "5,000 puts at once store 100 KB again", fill: hundredKB, run: func(c *crowd) {
 			parallel(5000, func(int) { c.call(c.conn, kvPut, rewrite(false)) })
 		}},
-		{name: "txn: 120 values of 1 MB stored again", memory: 1024, fill: filled("r/", 120, 1<<20), run: storeAgain(120)},
+		{name: "txn: 120 values of 1 MB stored again", fill: filled("r/", 120, 1<<20), run: storeAgain(120)},
 		{
-			name:   "txn: 23 values of 1 MB stored again",
-			memory: 1024,
-			fill:   filled("r/", 23, 1<<20),
-			run:    storeAgain(23),
+			name: "txn: 23 values of 1 MB stored again",
+			fill: filled("r/", 23, 1<<20),
+			run:  storeAgain(23),
 		}, // the most that is accepted
-		{name: "a value grows to 1 MB, 1,000 clients store it again", memory: 512, fill: hundredKB, run: func(c *crowd) {
+		{name: "a value grows to 1 MB, 1,000 clients store it again", fill: hundredKB, run: func(c *crowd) {
 			until, grown, other := time.Now().Add(loadTime), text(1<<20), c.dial()
 			parallel(1000, func(client int) {
-				for n := 1; time.Now().Before(until) && c.member.died() == nil; n++ {
+				for n := 1; c.continues(until); n++ {
 					if client > 0 {
 						c.call(c.conn, kvPut, rewrite(false))
 					} else {
@@ -308,7 +291,7 @@ func rangeLoads() []load {
 				}
 			})
 		}},
-		{name: "500 keys of 1 MB", memory: 1536, run: func(c *crowd) {
+		{name: "500 keys of 1 MB", minLimit: 1536, run: func(c *crowd) {
 			parallel(8, func(client int) {
 				key := text(1 << 20)
 				for i := range 500 / 8 {
@@ -317,7 +300,7 @@ func rangeLoads() []load {
 				}
 			})
 		}},
-		{name: "puts of 1 MB, 16 clients", memory: 1024, run: func(c *crowd) {
+		{name: "puts of 1 MB, 16 clients", run: func(c *crowd) {
 			value := text(1 << 20)
 			c.repeat(16, func(conn *grpc.ClientConn) { c.call(conn, kvPut, &pb.PutRequest{Key: []byte("p"), Value: value}) })
 		}},
@@ -335,17 +318,17 @@ func upkeepLoads() []load {
 		}
 	}
 	return []load{
-		{name: "delete of 300,000 keys", memory: 1024, fill: many, run: func(c *crowd) {
+		{name: "delete of 300,000 keys", fill: many, run: func(c *crowd) {
 			c.call(c.conn, kvDelete, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		}},
-		{name: "delete of 300,000 keys with 100 watchers", memory: 2048, fill: many, run: func(c *crowd) {
+		{name: "delete of 300,000 keys with 100 watchers", fill: many, run: func(c *crowd) {
 			for range 100 {
 				c.watch(c.dial(), &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}}, true)
 			}
 			c.call(c.conn, kvDelete, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 			c.linger()
 		}},
-		{name: "compaction of 300,000 deleted keys", memory: 1024, fill: func(c *crowd) error {
+		{name: "compaction of 300,000 deleted keys", fill: func(c *crowd) error {
 			if err := many(c); err != nil {
 				return err
 			}
@@ -360,7 +343,7 @@ func upkeepLoads() []load {
 			c.call(c.conn, kvCompact, &pb.CompactionRequest{Revision: r.Header.Revision, Physical: true})
 			c.linger()
 		}},
-		{name: "compactions at each revision, 4 clients", memory: 512, fill: many, run: func(c *crowd) {
+		{name: "compactions at each revision, 4 clients", fill: many, run: func(c *crowd) {
 			c.repeat(4, func(conn *grpc.ClientConn) {
 				if r, err := pb.NewKVClient(conn).Put(c.ctx, &pb.PutRequest{Key: []byte("k")}); err == nil {
 					c.call(conn, kvCompact, &pb.CompactionRequest{Revision: r.Header.Revision})
@@ -368,18 +351,16 @@ func upkeepLoads() []load {
 			})
 		}},
 		{
-			name:   "HashKV of 300,000 keys, 8 clients",
-			memory: 512,
-			fill:   many,
-			run:    again(8, upkeep+"HashKV", func() message { return &pb.HashKVRequest{} }),
+			name: "HashKV of 300,000 keys, 8 clients",
+			fill: many,
+			run:  again(8, upkeep+"HashKV", func() message { return &pb.HashKVRequest{} }),
 		},
 		{
-			name:   "Hash of 300,000 keys, 8 clients",
-			memory: 512,
-			fill:   many,
-			run:    again(8, upkeep+"Hash", func() message { return &pb.HashRequest{} }),
+			name: "Hash of 300,000 keys, 8 clients",
+			fill: many,
+			run:  again(8, upkeep+"Hash", func() message { return &pb.HashRequest{} }),
 		},
-		{name: "snapshots of 100 MB, 8 clients", memory: 1024, fill: hundred, run: func(c *crowd) {
+		{name: "snapshots of 100 MB, 8 clients", fill: hundred, run: func(c *crowd) {
 			c.repeat(8, func(conn *grpc.ClientConn) {
 				s, err := pb.NewMaintenanceClient(conn).Snapshot(c.ctx, &pb.SnapshotRequest{})
 				for err == nil {
@@ -388,7 +369,7 @@ func upkeepLoads() []load {
 				c.ended(err)
 			})
 		}},
-		{name: "snapshots of 100 MB, 100 unread", memory: 1024, fill: hundred, run: func(c *crowd) {
+		{name: "snapshots of 100 MB, 100 unread", fill: hundred, run: func(c *crowd) {
 			flood{
 				connections: 10,
 				rounds:      10,
@@ -400,29 +381,26 @@ func upkeepLoads() []load {
 			c.linger()
 		}},
 		{
-			name:   "Defragment, 4 clients",
-			memory: 1024,
-			fill:   many,
-			run:    again(4, upkeep+"Defragment", func() message { return &pb.DefragmentRequest{} }),
+			name: "Defragment, 4 clients",
+			fill: many,
+			run:  again(4, upkeep+"Defragment", func() message { return &pb.DefragmentRequest{} }),
 		},
 		{
-			name:   "Status, 64 clients",
-			memory: 512,
-			run:    again(64, upkeep+"Status", func() message { return &pb.StatusRequest{} }),
+			name: "Status, 64 clients",
+			run:  again(64, upkeep+"Status", func() message { return &pb.StatusRequest{} }),
 		},
 		{
-			name:   "MemberList, 64 clients",
-			memory: 512,
-			run:    again(64, members, func() message { return &pb.MemberListRequest{Linearizable: true} }),
+			name: "MemberList, 64 clients",
+			run:  again(64, members, func() message { return &pb.MemberListRequest{Linearizable: true} }),
 		},
-		{name: "alarms on and off, 8 clients", memory: 512, run: func(c *crowd) {
+		{name: "alarms on and off, 8 clients", run: func(c *crowd) {
 			// A CORRUPT alarm would stop the member and a NOSPACE alarm would stop all writes, so this load
 			// only lists alarms.
 			c.repeat(8, func(conn *grpc.ClientConn) {
 				c.call(conn, upkeep+"Alarm", &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE})
 			})
 		}},
-		{name: "200 learners added and removed", memory: 512, run: func(c *crowd) {
+		{name: "200 learners added and removed", run: func(c *crowd) {
 			cluster := pb.NewClusterClient(c.conn)
 			for port := 1; port <= 200 && c.member.died() == nil; port++ {
 				r, err := cluster.MemberAdd(

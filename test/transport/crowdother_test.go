@@ -18,7 +18,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 )
 
 // The "other" type is the ordinary client that runs during a load. It has its own process, because otherwise
@@ -38,7 +37,7 @@ type otherCall struct {
 	Machine time.Duration
 }
 
-// otherPause is the time between two calls. There is a put and a get every 10 ms.
+// otherPause is the time between two calls. The calls are a put, a get and a lease renewal, in turn.
 const otherPause = 5 * time.Millisecond
 
 // start starts the process and returns after its first calls. The machine result is valid only after v.finish
@@ -94,11 +93,11 @@ func callAsOther() error {
 	if err := json.Unmarshal([]byte(os.Args[1]), &o); err != nil {
 		return err
 	}
-	c := &crowd{member: &member{server: new(server)}, ctx: context.Background()}
+	c := &crowd{member: &member{server: new(server)}, ctx: context.Background(), token: o.Token}
 	c.member.Plain = o.Address
 	calls := o.grpcCalls(c)
 	if o.JSON {
-		calls = jsonCalls(c)
+		calls = append(calls, jsonCalls(c)...)
 	}
 	var machine atomic.Int64
 	go func() { exit(probe(o.Probe, &machine)) }()
@@ -137,14 +136,16 @@ func probe(name string, longest *atomic.Int64) error {
 	return err
 }
 
-// grpcCalls returns functions that perform the put and the get. Like etcd's client, they retry if users or
-// roles changed during the call.
+// grpcCalls returns functions that perform the put, the get and the renewal. Like etcd's client, they retry if
+// users or roles changed during the call.
 func (o other) grpcCalls(c *crowd) []func(context.Context) error {
-	kv, wait := pb.NewKVClient(c.dial()), grpc.WaitForReady(o.Restarts)
+	conn := c.dial()
+	kv, wait := pb.NewKVClient(conn), grpc.WaitForReady(o.Restarts)
+	lease := &renewer{client: pb.NewLeaseClient(conn), wait: wait}
 	retried := func(call func(context.Context) error) func(context.Context) error {
 		return func(ctx context.Context) error {
 			for {
-				err := call(metadata.AppendToOutgoingContext(ctx, "token", o.Token))
+				err := call(ctx)
 				if err == nil || ctx.Err() != nil || !o.Restarts && !errors.Is(err, rpctypes.ErrGRPCAuthOldRevision) {
 					return err
 				}
@@ -160,10 +161,56 @@ func (o other) grpcCalls(c *crowd) []func(context.Context) error {
 			_, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("other")}, wait)
 			return err
 		}),
+		retried(lease.renew),
 	}
 }
 
-// jsonCalls returns the same calls through the JSON gateway.
+// renewer renews one lease on one stream. Unlike etcd's client, it reports the end of the stream as an error.
+type renewer struct {
+	client pb.LeaseClient
+	wait   grpc.CallOption
+	id     int64                         // 0 until the lease is granted
+	stream pb.Lease_LeaseKeepAliveClient // nil before the first renewal and after an error
+	cancel context.CancelFunc            // ends the stream
+}
+
+func (r *renewer) renew(ctx context.Context) (err error) {
+	if r.id == 0 {
+		granted, err := r.client.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 60}, r.wait)
+		if err != nil {
+			return err
+		}
+		r.id = granted.ID
+	}
+	var streamCtx context.Context
+	if r.stream == nil {
+		streamCtx, r.cancel = context.WithCancel(context.Background())
+	}
+	stop := context.AfterFunc(ctx, r.cancel)
+	defer stop()
+	if r.stream == nil {
+		r.stream, err = r.client.LeaseKeepAlive(streamCtx, r.wait)
+	}
+	if err == nil {
+		err = r.exchange()
+	}
+	if err != nil {
+		r.cancel()
+		r.stream = nil
+	}
+	return err
+}
+
+func (r *renewer) exchange() error {
+	_ = r.stream.Send(&pb.LeaseKeepAliveRequest{ID: r.id}) // Recv returns the reason for a failure
+	renewed, err := r.stream.Recv()
+	if err == nil && renewed.TTL <= 0 {
+		return errors.New("the lease has expired")
+	}
+	return err
+}
+
+// jsonCalls returns a put and a get through the JSON gateway.
 func jsonCalls(c *crowd) []func(context.Context) error {
 	post := func(path, body string) func(context.Context) error {
 		return func(ctx context.Context) error {

@@ -1,13 +1,14 @@
 package transport
 
 import (
+	"errors"
 	"fmt"
 	"io"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 )
@@ -76,12 +77,11 @@ func (c *crowd) watchPuts(watchers, puts int, read bool, options ...grpc.CallOpt
 
 func watchLoads() []load {
 	return []load{
-		{name: "500 unread watchers, 100 puts of 1 MB", memory: 2048, run: func(c *crowd) { c.watchPuts(500, 100, false) }},
-		{name: "200 watchers, 20 puts of 1 MB", memory: 1024, run: func(c *crowd) { c.watchPuts(200, 20, true) }},
+		{name: "500 unread watchers, 100 puts of 1 MB", run: func(c *crowd) { c.watchPuts(500, 100, false) }},
+		{name: "200 watchers, 20 puts of 1 MB", run: func(c *crowd) { c.watchPuts(200, 20, true) }},
 		{
-			name:   "3,000 watchers from revision 1, 300,000 keys",
-			memory: 1024,
-			fill:   filled("w/", 300_000, 100),
+			name: "3,000 watchers from revision 1, 300,000 keys",
+			fill: filled("w/", 300_000, 100),
 			run: func(c *crowd) {
 				s, err := pb.NewWatchClient(c.conn).Watch(c.ctx)
 				for i := 0; i < 3000 && err == nil; i++ {
@@ -101,9 +101,8 @@ func watchLoads() []load {
 			},
 		},
 		{
-			name:   "100 watchers read 300,000 keys from revision 1",
-			memory: 2048,
-			fill:   filled("w/", 300_000, 100),
+			name: "100 watchers read 300,000 keys from revision 1",
+			fill: filled("w/", 300_000, 100),
 			run: func(c *crowd) {
 				for range 100 {
 					c.watch(
@@ -115,7 +114,7 @@ func watchLoads() []load {
 				c.linger()
 			},
 		},
-		{name: "watchers created and cancelled, 8 clients", memory: 512, run: func(c *crowd) {
+		{name: "watchers created and cancelled, 8 clients", run: func(c *crowd) {
 			c.repeat(8, func(conn *grpc.ClientConn) {
 				s, err := pb.NewWatchClient(conn).Watch(c.ctx)
 				for i := int64(1); i <= 2000 && err == nil; i++ {
@@ -140,7 +139,7 @@ func watchLoads() []load {
 				c.ended(err)
 			})
 		}},
-		{name: "20,000 watchers of one key, 100 puts", memory: 1024, run: func(c *crowd) {
+		{name: "20,000 watchers of one key, 100 puts", run: func(c *crowd) {
 			parallel(20, func(int) {
 				s, err := pb.NewWatchClient(c.dial()).Watch(c.ctx)
 				for i := 0; i < 1000 && err == nil; i++ {
@@ -170,29 +169,38 @@ func watchLoads() []load {
 	}
 }
 
+// grant creates a lease that outlasts the load, unless another load has created it already.
+func (c *crowd) grant(id int64) error {
+	_, err := pb.NewLeaseClient(c.conn).LeaseGrant(c.ctx, &pb.LeaseGrantRequest{ID: id, TTL: 9000})
+	if errors.Is(err, rpctypes.ErrGRPCLeaseExist) {
+		return nil
+	}
+	return err
+}
+
 // leaseLoads returns loads with many leases, and with leases that have many keys.
 func leaseLoads() []load {
 	const lease, keys = 9, 300_000
 	attached := func(c *crowd) error {
-		if _, err := pb.NewLeaseClient(c.conn).LeaseGrant(c.ctx, &pb.LeaseGrantRequest{ID: lease, TTL: 9000}); err != nil {
+		if err := c.grant(lease); err != nil {
 			return err
 		}
 		return c.putMany("l/", keys, 0, lease)
 	}
 	return []load{
-		{name: "lease with 300,000 keys: renewed by 8 users", memory: 1024, fill: func(c *crowd) error {
+		{name: "lease with 300,000 keys: renewed by 8 users", auth: true, fill: func(c *crowd) error {
 			if err := attached(c); err != nil {
 				return err
 			}
 			return c.enableAuth("user", []byte("l/"), []byte("l0"))
 		}, run: func(c *crowd) {
-			login, err := pb.NewAuthClient(c.conn).Authenticate(c.ctx, &pb.AuthenticateRequest{Name: "user", Password: "user"})
+			token, err := c.login("user")
 			if err != nil {
 				c.failure.Store(&err)
 				return
 			}
-			c.repeat(8, func(conn *grpc.ClientConn) {
-				s, err := pb.NewLeaseClient(conn).LeaseKeepAlive(metadata.AppendToOutgoingContext(c.ctx, "token", login.Token))
+			c.as(token).repeat(8, func(conn *grpc.ClientConn) {
+				s, err := pb.NewLeaseClient(conn).LeaseKeepAlive(c.ctx)
 				for i := 0; i < 20 && err == nil; i++ {
 					if err = s.Send(&pb.LeaseKeepAliveRequest{ID: lease}); err == nil {
 						_, err = s.Recv()
@@ -201,17 +209,17 @@ func leaseLoads() []load {
 				c.recordResult(err)
 			})
 		}},
-		{name: "lease with 300,000 keys: asked for, 8 clients", memory: 1024, fill: attached, run: func(c *crowd) {
+		{name: "lease with 300,000 keys: asked for, 8 clients", fill: attached, run: func(c *crowd) {
 			c.repeat(
 				8,
 				func(conn *grpc.ClientConn) { c.call(conn, leaseAsk, &pb.LeaseTimeToLiveRequest{ID: lease, Keys: true}) },
 			)
 		}},
-		{name: "lease with 300,000 keys: revoked", memory: 1024, fill: attached, run: func(c *crowd) {
+		{name: "lease with 300,000 keys: revoked", fill: attached, run: func(c *crowd) {
 			c.call(c.conn, leaseRevoke, &pb.LeaseRevokeRequest{ID: lease})
 			c.linger()
 		}},
-		{name: "50,000 leases that end together", memory: 512, run: func(c *crowd) {
+		{name: "50,000 leases that end together", run: func(c *crowd) {
 			parallel(64, func(int) {
 				for range 50_000 / 64 {
 					c.call(c.conn, leaseGrant, &pb.LeaseGrantRequest{TTL: 3})
@@ -219,7 +227,7 @@ func leaseLoads() []load {
 			})
 			c.linger()
 		}},
-		{name: "lists of 50,000 leases, 8 clients", memory: 512, fill: func(c *crowd) error {
+		{name: "lists of 50,000 leases, 8 clients", fill: func(c *crowd) error {
 			parallel(64, func(int) {
 				for range 50_000 / 64 {
 					c.call(c.conn, leaseGrant, &pb.LeaseGrantRequest{TTL: 9000})
@@ -232,36 +240,54 @@ func leaseLoads() []load {
 	}
 }
 
-// enableAuth enables authentication, with root and one user who may read and write the given range of keys.
-// Each password is the same as the user name.
+// enableAuth enables authentication and logs in as root. It also lets the named user read and write the given range
+// of keys. Each password is the same as the user name. Several loads may call it for the same member.
 func (c *crowd) enableAuth(user string, from, to []byte) error {
 	auth := pb.NewAuthClient(c.conn)
-	for _, name := range []string{"root", user} {
-		if _, err := auth.UserAdd(c.ctx, &pb.AuthUserAddRequest{Name: name, Password: name}); err != nil {
-			return err
-		}
-		if _, err := auth.RoleAdd(c.ctx, &pb.AuthRoleAddRequest{Name: name}); err != nil {
-			return err
-		}
-		if _, err := auth.UserGrantRole(c.ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: name}); err != nil {
-			return err
-		}
+	if err := errors.Join(c.addUser("root", "root"), c.addUser(user, user)); err != nil {
+		return err
 	}
 	allowed := &authpb.Permission{PermType: authpb.READWRITE, Key: from, RangeEnd: to}
-	if _, err := auth.RoleGrantPermission(
-		c.ctx,
-		&pb.AuthRoleGrantPermissionRequest{Name: user, Perm: allowed},
-	); err != nil {
+	_, err := auth.RoleGrantPermission(c.ctx, &pb.AuthRoleGrantPermissionRequest{Name: user, Perm: allowed})
+	if err != nil || c.token != "" {
 		return err
 	}
 	if _, err := auth.AuthEnable(c.ctx, &pb.AuthEnableRequest{}); err != nil {
 		return err
 	}
-	login, err := auth.Authenticate(c.ctx, &pb.AuthenticateRequest{Name: "root", Password: "root"})
-	if err == nil {
-		c.token = login.Token
-	}
+	c.token, err = c.login("root")
 	return err
+}
+
+// addUser adds a user with the given role, unless the user exists. It creates the role if necessary.
+func (c *crowd) addUser(name, role string) error {
+	auth := pb.NewAuthClient(c.conn)
+	_, err := auth.UserAdd(c.ctx, &pb.AuthUserAddRequest{Name: name, Password: name})
+	if errors.Is(err, rpctypes.ErrGRPCUserAlreadyExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	_, err = auth.RoleAdd(c.ctx, &pb.AuthRoleAddRequest{Name: role})
+	if err != nil && !errors.Is(err, rpctypes.ErrGRPCRoleAlreadyExist) {
+		return err
+	}
+	_, err = auth.UserGrantRole(c.ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: role})
+	return err
+}
+
+// login returns a token for a user that addUser has created.
+func (c *crowd) login(name string) (token string, err error) {
+	r, err := pb.NewAuthClient(c.conn).Authenticate(c.ctx, &pb.AuthenticateRequest{Name: name, Password: name})
+	return r.GetToken(), err
+}
+
+// as returns a copy of c whose new gRPC connections send the given token. The copy adds to c's count of responses.
+func (c *crowd) as(token string) *crowd {
+	other := *c
+	other.token = token
+	return &other
 }
 
 // authLoads returns loads of clients without permissions, and with many users.
@@ -269,43 +295,42 @@ func authLoads() []load {
 	enabled := func(c *crowd) error { return c.enableAuth("user", []byte("u/"), []byte("u0")) }
 	anonymous := func(method string, request message, clients int) func(*crowd) {
 		return func(c *crowd) {
-			anonymous := *c
-			anonymous.token = ""
+			anonymous := c.as("")
 			anonymous.repeat(clients, func(conn *grpc.ClientConn) { anonymous.call(conn, method, request) })
 		}
 	}
 	return []load{
 		{
-			name:   "refused puts of 1.4 MB, 16 clients",
-			memory: 512,
-			fill:   enabled,
-			run:    anonymous(kvPut, &pb.PutRequest{Key: []byte("k"), Value: text(1_400_000)}, 16),
+			name: "refused puts of 1.4 MB, 16 clients",
+			auth: true,
+			fill: enabled,
+			run:  anonymous(kvPut, &pb.PutRequest{Key: []byte("k"), Value: text(1_400_000)}, 16),
 		},
 		{
-			name:   "refused small puts, 64 clients",
-			memory: 512,
-			fill:   enabled,
-			run:    anonymous(kvPut, &pb.PutRequest{Key: []byte("k")}, 64),
+			name: "refused small puts, 64 clients",
+			auth: true,
+			fill: enabled,
+			run:  anonymous(kvPut, &pb.PutRequest{Key: []byte("k")}, 64),
 		},
 		{
-			name:   "logins, 64 clients",
-			memory: 512,
-			fill:   enabled,
-			run:    anonymous(authLogin, &pb.AuthenticateRequest{Name: "user", Password: "user"}, 64),
+			name: "logins, 64 clients",
+			auth: true,
+			fill: enabled,
+			run:  anonymous(authLogin, &pb.AuthenticateRequest{Name: "user", Password: "user"}, 64),
 		},
 		{
-			name:   "logins with a wrong password, 64 clients",
-			memory: 512,
-			fill:   enabled,
-			run:    anonymous(authLogin, &pb.AuthenticateRequest{Name: "root", Password: "guess"}, 64),
+			name: "logins with a wrong password, 64 clients",
+			auth: true,
+			fill: enabled,
+			run:  anonymous(authLogin, &pb.AuthenticateRequest{Name: "root", Password: "guess"}, 64),
 		},
 		{
-			name:   "logins with passwords of 1.9 MB, 60 clients",
-			memory: 1024,
-			fill:   enabled,
-			run:    anonymous(authLogin, &pb.AuthenticateRequest{Name: "root", Password: string(text(1_900_000))}, 60),
+			name: "logins with passwords of 1.9 MB, 60 clients",
+			auth: true,
+			fill: enabled,
+			run:  anonymous(authLogin, &pb.AuthenticateRequest{Name: "root", Password: string(text(1_900_000))}, 60),
 		},
-		{name: "lists of 3,000 users and roles, 8 clients", memory: 512, fill: func(c *crowd) error {
+		{name: "lists of 3,000 users and roles, 8 clients", auth: true, fill: func(c *crowd) error {
 			auth := pb.NewAuthClient(c.conn)
 			parallel(32, func(client int) {
 				for i := range 3000 / 32 {
@@ -321,7 +346,7 @@ func authLoads() []load {
 				c.call(conn, authRoles, &pb.AuthRoleListRequest{})
 			})
 		}},
-		{name: "a role with 3,000 permissions: asked for, used", memory: 512, fill: func(c *crowd) error {
+		{name: "a role with 3,000 permissions: asked for, used", auth: true, fill: func(c *crowd) error {
 			if err := enabled(c); err != nil {
 				return err
 			}
@@ -330,27 +355,26 @@ func authLoads() []load {
 				for i := range 3000 / 32 {
 					key := fmt.Appendf(nil, "key-%d-%d", client, i)
 					auth.RoleGrantPermission(
-						metadata.AppendToOutgoingContext(c.ctx, "token", c.token),
+						c.ctx,
 						&pb.AuthRoleGrantPermissionRequest{Name: "user", Perm: &authpb.Permission{PermType: authpb.READ, Key: key}},
 					)
 				}
 			})
 			return c.ctx.Err()
 		}, run: func(c *crowd) {
-			login, err := pb.NewAuthClient(c.conn).Authenticate(c.ctx, &pb.AuthenticateRequest{Name: "user", Password: "user"})
+			token, err := c.login("user")
 			if err != nil {
 				c.failure.Store(&err)
 				return
 			}
-			user := *c
-			user.token = login.Token
-			c.repeat(8, func(conn *grpc.ClientConn) {
-				c.call(conn, authRole, &pb.AuthRoleGetRequest{Role: "user"})
+			user := c.as(token)
+			user.repeat(8, func(conn *grpc.ClientConn) {
+				c.call(c.conn, authRole, &pb.AuthRoleGetRequest{Role: "user"})
 				user.call(conn, kvRange, &pb.RangeRequest{Key: []byte("key-1-1")})
 				user.call(conn, kvPut, &pb.PutRequest{Key: []byte("u/1")})
 			})
 		}},
-		{name: "roles changed all the time, 4 clients", memory: 512, fill: enabled, run: func(c *crowd) {
+		{name: "roles changed all the time, 4 clients", auth: true, fill: enabled, run: func(c *crowd) {
 			c.repeat(4, func(conn *grpc.ClientConn) {
 				c.call(conn, "/etcdserverpb.Auth/UserGrantRole", &pb.AuthUserGrantRoleRequest{User: "user", Role: "root"})
 				c.call(conn, "/etcdserverpb.Auth/UserRevokeRole", &pb.AuthUserRevokeRoleRequest{Name: "user", Role: "root"})
@@ -379,11 +403,10 @@ func lockLoads() []load {
 	}
 	return []load{
 		{
-			name:   "3,000 clients wait for a lock",
-			memory: 512,
-			run:    waiting(3000, "/v3lockpb.Lock/Lock", field(nil, 1, []byte("lock"))),
+			name: "3,000 clients wait for a lock",
+			run:  waiting(3000, "/v3lockpb.Lock/Lock", field(nil, 1, []byte("lock"))),
 		},
-		{name: "2,000 clients take a lock in turns", memory: 512, run: func(c *crowd) {
+		{name: "2,000 clients take a lock in turns", run: func(c *crowd) {
 			parallel(2000, func(int) {
 				lease, err := pb.NewLeaseClient(c.conn).LeaseGrant(c.ctx, &pb.LeaseGrantRequest{TTL: 600})
 				if err == nil {
@@ -400,9 +423,8 @@ func lockLoads() []load {
 			})
 		}},
 		{
-			name:   "78 candidates with values of 1.4 MB",
-			memory: 1024,
-			run:    waiting(78, "/v3electionpb.Election/Campaign", field(field(nil, 1, []byte("election")), 3, text(1_400_000))),
+			name: "78 candidates with values of 1.4 MB",
+			run:  waiting(78, "/v3electionpb.Election/Campaign", field(field(nil, 1, []byte("election")), 3, text(1_400_000))),
 		},
 	}
 }

@@ -20,7 +20,7 @@ func jsonLoads() []load {
 		return func(c *crowd) {
 			until := time.Now().Add(loadTime)
 			parallel(clients, func(int) {
-				for time.Now().Before(until) && c.member.died() == nil {
+				for c.continues(until) {
 					code, err := c.post(c.ctx, path, strings.NewReader(body))
 					if err != nil {
 						c.wasCut("cut")
@@ -32,18 +32,18 @@ func jsonLoads() []load {
 		}
 	}
 	return []load{
-		{name: "JSON: 100 locks wait, names of 200 KB", memory: 1024, short: true, json: true, run: func(c *crowd) {
+		{name: "JSON: 100 locks wait, names of 200 KB", short: true, json: true, run: func(c *crowd) {
 			body := `{"name":"` + base64.StdEncoding.EncodeToString(text(200_000)) + `"}`
 			for range 100 {
 				go c.post(c.ctx, "/v3/lock/lock", strings.NewReader(body))
 			}
 			c.linger()
 		}},
-		{name: "JSON: watches created and cancelled, 4 clients", memory: 512, json: true, run: func(c *crowd) {
+		{name: "JSON: watches created and cancelled, 4 clients", json: true, run: func(c *crowd) {
 			still := c.jsonWatch()
 			until := time.Now().Add(2 * loadTime)
 			parallel(4, func(int) {
-				for time.Now().Before(until) && c.member.died() == nil {
+				for c.continues(until) {
 					// The number of resets stays below the per-connection limit.
 					flood{connections: 1, rounds: 60, reads: true, round: func(w *wire) {
 						var ids []uint32
@@ -76,7 +76,7 @@ func jsonLoads() []load {
 				c.failure.Store(&err)
 			}
 		}},
-		{name: "JSON: 100 unfinished bodies of 15 MB", memory: 2048, json: true, run: func(c *crowd) {
+		{name: "JSON: 100 unfinished bodies of 15 MB", json: true, run: func(c *crowd) {
 			c.push(
 				100,
 				c.member.Plain,
@@ -84,7 +84,7 @@ func jsonLoads() []load {
 				15<<20,
 			)
 		}},
-		{name: "JSON: 100 WebSockets, messages of 15 MB", memory: 2048, json: true, run: func(c *crowd) {
+		{name: "JSON: 100 WebSockets, messages of 15 MB", json: true, run: func(c *crowd) {
 			c.push(
 				100,
 				c.member.Plain,
@@ -94,18 +94,16 @@ func jsonLoads() []load {
 				[]byte("\x81\xff\x00\x00\x00\x00\x00\xf0\x00\x00\x00\x00\x00\x00"+`{"key":"`)...)
 		}},
 		{
-			name:   "JSON: ranges over 60 MB, 8 clients",
-			memory: 2048,
-			json:   true,
-			fill:   filled("j/", 60, 1<<20),
-			run:    posts(8, "/v3/kv/range", `{"key":"AA==","range_end":"AA=="}`),
+			name: "JSON: ranges over 60 MB, 8 clients",
+			json: true,
+			fill: filled("j/", 60, 1<<20),
+			run:  posts(8, "/v3/kv/range", `{"key":"AA==","range_end":"AA=="}`),
 		},
 		{
-			name:   "JSON: ranges over 60 MB, 100 unread",
-			memory: 1536,
-			short:  true,
-			json:   true,
-			fill:   filled("j/", 60, 1<<20),
+			name:  "JSON: ranges over 60 MB, 100 unread",
+			short: true,
+			json:  true,
+			fill:  filled("j/", 60, 1<<20),
 			run: func(c *crowd) {
 				body := `{"key":"AA==","range_end":"AA=="}`
 				c.push(
@@ -116,7 +114,7 @@ func jsonLoads() []load {
 				)
 			},
 		},
-		{name: "JSON: 500 watchers, 10 puts of 1 MB unread", memory: 1536, json: true, run: func(c *crowd) {
+		{name: "JSON: 500 watchers, 10 puts of 1 MB unread", json: true, run: func(c *crowd) {
 			c.jsonWatchers(500, `{"key":"dw=="}`)
 			for range 10 {
 				c.call(c.conn, kvPut, &pb.PutRequest{Key: []byte("w"), Value: text(1 << 20)})
@@ -124,11 +122,10 @@ func jsonLoads() []load {
 			c.linger()
 		}},
 		{
-			name:   "JSON: 100 watchers, delete of 30 MB unread",
-			memory: 1536,
-			short:  true,
-			json:   true,
-			fill:   filled("j/", 30, 1<<20),
+			name:  "JSON: 100 watchers, delete of 30 MB unread",
+			short: true,
+			json:  true,
+			fill:  filled("j/", 30, 1<<20),
 			run: func(c *crowd) {
 				c.jsonWatchers(100, `{"key":"ai8=","range_end":"ajA=","prev_kv":true}`)
 				c.deleteBelow("j/")
@@ -136,15 +133,14 @@ func jsonLoads() []load {
 			},
 		},
 		{
-			name:   "JSON: logins with passwords of 1.9 MB, 60 clients",
-			memory: 1024,
-			fill:   func(c *crowd) error { return c.enableAuth("user", []byte("u/"), []byte("u0")) },
-			run:    posts(60, "/v3/auth/authenticate", `{"name":"root","password":"`+strings.Repeat("x", 1_900_000)+`"}`),
+			name: "JSON: logins with passwords of 1.9 MB, 60 clients",
+			auth: true,
+			fill: func(c *crowd) error { return c.enableAuth("user", []byte("u/"), []byte("u0")) },
+			run:  posts(60, "/v3/auth/authenticate", `{"name":"root","password":"`+strings.Repeat("x", 1_900_000)+`"}`),
 		},
 		{
-			name:   "JSON: 1,000 nested objects and a million numbers",
-			memory: 1024,
-			json:   true,
+			name: "JSON: 1,000 nested objects and a million numbers",
+			json: true,
 			run: posts(
 				8,
 				"/v3/kv/txn",
@@ -167,16 +163,7 @@ func jsonLoads() []load {
 // error if the watch has ended.
 func (c *crowd) jsonWatch() (still func() error) {
 	ctx, cancel := context.WithCancel(c.ctx)
-	r, err := http.NewRequestWithContext(
-		ctx,
-		http.MethodPost,
-		"http://"+c.member.Plain+"/v3/watch",
-		strings.NewReader(`{"create_request":{"key":"eA=="}}`),
-	)
-	if err != nil {
-		panic(err)
-	}
-	resp, err := http.DefaultClient.Do(r)
+	resp, err := c.startPost(ctx, "/v3/watch", strings.NewReader(`{"create_request":{"key":"eA=="}}`))
 	if err != nil {
 		cancel()
 		return func() error { return err }
@@ -204,15 +191,8 @@ func (c *crowd) jsonWatch() (still func() error) {
 // jsonWatchers creates n watchers through the gateway, and reads nothing after their creation.
 func (c *crowd) jsonWatchers(n int, create string) {
 	for range n {
-		r, err := http.NewRequestWithContext(
-			c.ctx,
-			http.MethodPost,
-			"http://"+c.member.Plain+"/v3/watch",
-			strings.NewReader(`{"create_request":`+create+`}`),
-		)
-		if err == nil {
-			_, err = http.DefaultClient.Do(r) // the end of the context closes the body
-		}
+		// The end of the context closes the body.
+		_, err := c.startPost(c.ctx, "/v3/watch", strings.NewReader(`{"create_request":`+create+`}`))
 		if err != nil {
 			c.failure.Store(&err)
 			return
@@ -225,6 +205,9 @@ func (c *crowd) jsonWatchers(n int, create string) {
 // the begin string.
 func (c *crowd) push(n int, address, begin string, size int, more ...byte) {
 	rest := append(more, strings.Repeat("a", size)...)
+	if c.token != "" {
+		begin = strings.Replace(begin, "\r\n", "\r\nAuthorization: "+c.token+"\r\n", 1)
+	}
 	conns := make([]net.Conn, n)
 	parallel(n, func(i int) {
 		conn, err := net.DialTimeout("tcp", address, responseTimeout)
@@ -233,6 +216,7 @@ func (c *crowd) push(n int, address, begin string, size int, more ...byte) {
 			return
 		}
 		conns[i] = conn
+		context.AfterFunc(c.ctx, func() { conn.Close() })
 		conn.SetWriteDeadline(time.Now().Add(loadTime))
 		_, err = conn.Write([]byte(begin))
 		if err == nil && more != nil {
@@ -312,24 +296,21 @@ func frameLoads() []load {
 		}
 	}
 	return []load{
-		{name: "100,000 idle streams", memory: 512, run: onStreams(1, 0, nil)},
+		{name: "100,000 idle streams", run: onStreams(1, 0, nil)},
 		{
-			name:   "100,000 streams, 5 SETTINGS with 2,700 windows",
-			memory: 512,
-			run:    onStreams(1, 5, func(w *wire) { w.to.WriteSettings(windows...) }),
+			name: "100,000 streams, 5 SETTINGS with 2,700 windows",
+			run:  onStreams(1, 5, func(w *wire) { w.to.WriteSettings(windows...) }),
 		},
 		{
-			name:   "100,000 streams, 5,000 SETTINGS with a window",
-			memory: 512,
-			run:    onStreams(1, 5000, func(w *wire) { w.to.WriteSettings(windows[len(w.out.Bytes())%2]) }),
+			name: "100,000 streams, 5,000 SETTINGS with a window",
+			run:  onStreams(1, 5000, func(w *wire) { w.to.WriteSettings(windows[len(w.out.Bytes())%2]) }),
 		},
 		{
-			name:   "100,000 streams, binary metadata of the table",
-			memory: 1024,
-			run:    headers("x-bin", 15, base64.RawStdEncoding.EncodeToString(text(2700))),
+			name: "100,000 streams, binary metadata of the table",
+			run:  headers("x-bin", 15, base64.RawStdEncoding.EncodeToString(text(2700))),
 		},
-		{name: "100,000 streams, metadata of the table", memory: 1024, run: headers("x", 15, string(text(3600)))},
-		{name: "100,000 streams with deadlines", memory: 1024, run: func(c *crowd) {
+		{name: "100,000 streams, metadata of the table", run: headers("x", 15, string(text(3600)))},
+		{name: "100,000 streams with deadlines", run: func(c *crowd) {
 			flood{connections: 1, rounds: streams, reads: true, round: func(w *wire) {
 				w.open(false, grpcFields(leaseRenew, "grpc-timeout", fmt.Sprintf("%dm", 2000+w.next/50))...)
 			}}.run(c.attacker)
@@ -363,40 +344,36 @@ func connectionLoads() []load {
 	peer := func(m *member) string { return m.peer }
 	metrics := func(m *member) string { return m.metrics }
 	return []load{
-		{name: "1,000 connections for 500 files: clients' port", memory: 512, files: descriptors, run: idle(client, "")},
+		{name: "1,000 connections for 500 files: clients' port", files: descriptors, run: idle(client, "")},
 		{
-			name:   "1,000 connections for 500 files: peers' port",
-			memory: 512,
-			short:  true,
-			files:  descriptors,
-			run:    idle(peer, ""),
+			name:  "1,000 connections for 500 files: peers' port",
+			short: true,
+			files: descriptors,
+			run:   idle(peer, ""),
 		},
 		{
-			name:   "1,000 connections for 500 files: metrics' port",
-			memory: 512,
-			short:  true,
-			files:  descriptors,
-			run:    idle(metrics, ""),
+			name:  "1,000 connections for 500 files: metrics' port",
+			short: true,
+			files: descriptors,
+			run:   idle(metrics, ""),
 		},
 		{
-			name:   "1,000 half requests for 500 files: peers' port",
-			memory: 512,
-			files:  descriptors,
-			run:    idle(peer, "POST /raft HTTP/1.1\r\nHost: a\r\n"),
+			name:  "1,000 half requests for 500 files: peers' port",
+			files: descriptors,
+			run:   idle(peer, "POST /raft HTTP/1.1\r\nHost: a\r\n"),
 		},
 		{
-			name:   "1,000 half requests for 500 files: clients' port",
-			memory: 512,
-			files:  descriptors,
-			run:    idle(client, "GET /health HTTP/1.1\r\nHost: a\r\nX: "),
+			name:  "1,000 half requests for 500 files: clients' port",
+			files: descriptors,
+			run:   idle(client, "GET /health HTTP/1.1\r\nHost: a\r\nX: "),
 		},
-		{name: "peers' port: 50 unfinished messages of 60 MB", memory: 1024, run: func(c *crowd) {
+		{name: "peers' port: 50 unfinished messages of 60 MB", run: func(c *crowd) {
 			c.push(50, c.member.peer, c.fromPeer(64_000_000), 60<<20)
 		}},
-		{name: "metrics and health, 32 clients", memory: 512, run: func(c *crowd) {
+		{name: "metrics and health, 32 clients", run: func(c *crowd) {
 			until := time.Now().Add(loadTime)
 			parallel(32, func(i int) {
-				for time.Now().Before(until) && c.member.died() == nil {
+				for c.continues(until) {
 					r, err := http.Get("http://" + c.member.metrics + []string{"/metrics", "/health"}[i%2])
 					if err != nil {
 						c.wasCut("cut")

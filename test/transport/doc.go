@@ -17,6 +17,8 @@
 //   - TestCrowd and BenchmarkCrowd are the noisy-neighbor test and benchmark. They send expensive
 //     requests to a member while measuring an ordinary client. The benchmark has many more kinds of
 //     requests, and can compare with etcd.
+//   - TestMemoryLimit runs random combinations of those requests, and then heavy but honest clients,
+//     against members with a small --memory-limit. docs/develop/bench.md describes its full form.
 //
 // docs/develop/transport-conformance.md has the results.
 //

@@ -23,33 +23,63 @@ const etcdVariable = "KEELSON_ETCD_BIN"
 // maxMemory is the memory use at which a member is always killed, to protect the machine.
 const maxMemory = 6 << 30
 
+// sampleInterval is how often a member's memory is measured. The kernel records no peak for anonymous memory.
+const sampleInterval = 2 * time.Millisecond
+
+// memberConfig says how to run a member.
+type memberConfig struct {
+	engine string // keelson or etcd
+	binary string // the default depends on the engine
+	files  int    // limit of file descriptors, if not 0
+	limit  int64  // Keelson's --memory-limit, in MiB
+	env    []string
+}
+
 // member is a process of cmd/etcd, or of etcd.
 type member struct {
 	*server
-	binary        string
+	settings      memberConfig
 	config        string // file
 	peer, metrics string // addresses
 	process       *harness.Process
 	ended         chan struct{}           // closed when the process has exited and the guard method has returned
-	files         int                     // limit of file descriptors, if not 0
 	last          atomic.Pointer[measure] // most recent measurement taken by the guard method
 	excessive     bool                    // killed for using too much memory; read only after the process has ended
-	anonymous     atomic.Int64            // highest measure.Anonymous since resetPeak
+	anonymous     atomic.Int64            // highest measure.Anonymous so far
+	overLimit     chan struct{}           // closed when anonymous reaches the memory limit
 }
 
-// startMember starts a member with an empty data directory. It is killed at the end of the test.
-func startMember(t testing.TB, engine string, files int) *member {
+// startCluster starts n members with empty data directories. They are killed at the end of the test.
+func startCluster(t testing.TB, c memberConfig, n int) []*member {
 	t.Helper()
-	binary := os.Getenv(etcdVariable)
-	if engine == keelson {
-		binary = harness.Program(t, "etcd")
+	switch {
+	case c.binary != "":
+	case c.engine == keelson:
+		c.binary = harness.Program(t, "etcd")
+	default:
+		c.binary = os.Getenv(etcdVariable)
 	}
-	m := &member{server: &server{engine: engine}, binary: binary, files: files}
-	m.Plain, m.peer, m.metrics = harness.FreeAddr(t), harness.FreeAddr(t), harness.FreeAddr(t)
-	dir := t.TempDir()
-	m.config = filepath.Join(dir, "config.json")
-	config, err := json.Marshal(map[string]any{
-		"name":                        "m",
+	members, peers := make([]*member, n), make([]string, n)
+	for i := range members {
+		m := &member{server: &server{engine: c.engine}, settings: c, overLimit: make(chan struct{})}
+		m.Plain, m.peer, m.metrics = harness.FreeAddr(t), harness.FreeAddr(t), harness.FreeAddr(t)
+		members[i], peers[i] = m, fmt.Sprintf("m%d=http://%s", i, m.peer)
+	}
+	for i, m := range members {
+		if err := m.writeConfig(t.TempDir(), fmt.Sprint("m", i), strings.Join(peers, ",")); err != nil {
+			t.Fatal(err)
+		}
+		if err := m.start(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(m.kill)
+	}
+	return members
+}
+
+func (m *member) writeConfig(dir, name, cluster string) error {
+	settings := map[string]any{
+		"name":                        name,
 		"data-dir":                    filepath.Join(dir, "data"),
 		"log-level":                   "warn",
 		"enable-pprof":                true,
@@ -58,31 +88,29 @@ func startMember(t testing.TB, engine string, files int) *member {
 		"advertise-client-urls":       "http://" + m.Plain,
 		"listen-peer-urls":            "http://" + m.peer,
 		"initial-advertise-peer-urls": "http://" + m.peer,
-		"initial-cluster":             "m=http://" + m.peer,
+		"initial-cluster":             cluster,
 		"listen-metrics-urls":         "http://" + m.metrics,
-	})
+	}
+	if m.engine == keelson {
+		settings["memory-limit"] = fmt.Sprint(m.settings.limit, "MiB")
+	}
+	config, err := json.Marshal(settings)
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
-	if err := os.WriteFile(m.config, config, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := m.start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(m.kill)
-	return m
+	m.config = filepath.Join(dir, "config.json")
+	return os.WriteFile(m.config, config, 0o600)
 }
 
 // start starts the process, reusing the configuration and data of the previous process.
 func (m *member) start() error {
 	m.said, m.ended = new(tail), make(chan struct{})
 	limit := ""
-	if m.files > 0 {
-		limit = fmt.Sprintf("ulimit -n %d && ", m.files)
+	if m.settings.files > 0 {
+		limit = fmt.Sprintf("ulimit -n %d && ", m.settings.files)
 	}
-	m.cmd = exec.Command("sh", "-c", limit+`exec "$0" "$@"`, m.binary, "--config-file="+m.config)
-	m.cmd.Stderr = m.said
+	m.cmd = exec.Command("sh", "-c", limit+`exec "$0" "$@"`, m.settings.binary, "--config-file="+m.config)
+	m.cmd.Env, m.cmd.Stderr = append(os.Environ(), m.settings.env...), m.said
 	var err error
 	if m.process, err = harness.Spawn(m.cmd, (*exec.Cmd).Start); err != nil {
 		return err
@@ -96,7 +124,7 @@ func (m *member) start() error {
 
 // guard measures the process until it has ended. It kills the process if it uses too much memory.
 func (m *member) guard() {
-	tick := time.NewTicker(10 * time.Millisecond)
+	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -108,8 +136,10 @@ func (m *member) guard() {
 				continue // it has exited
 			}
 			m.last.Store(&u)
-			if most := m.anonymous.Load(); u.Anonymous > most {
-				m.anonymous.CompareAndSwap(most, u.Anonymous)
+			peak, limit := m.anonymous.Load(), m.settings.limit<<20
+			m.anonymous.Store(max(peak, u.Anonymous))
+			if peak < limit && u.Anonymous >= limit {
+				close(m.overLimit)
 			}
 			if u.RSS > maxMemory {
 				m.excessive = true
@@ -158,9 +188,8 @@ func (m *member) usage() (measure, error) {
 	return u, nil
 }
 
-// resetPeak resets the recorded peak memory use.
+// resetPeak resets the kernel's record of the peak resident memory.
 func (m *member) resetPeak() error {
-	m.anonymous.Store(0)
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", m.cmd.Process.Pid), []byte("5"), 0)
 }
 

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -20,7 +21,8 @@ type victim struct {
 
 	mu     sync.Mutex
 	served *sync.Cond
-	failed error
+	failed error // the first error
+	errors int
 	count  int64
 	took   []time.Duration // latencies since start
 }
@@ -79,8 +81,9 @@ func (v *victim) record(took time.Duration, err error) {
 	defer v.mu.Unlock()
 	v.took = append(v.took, took)
 	v.count++
-	if err != nil && v.failed == nil {
-		v.failed = err
+	if err != nil {
+		v.failed = cmp.Or(v.failed, err)
+		v.errors++
 	}
 	v.served.Broadcast()
 }

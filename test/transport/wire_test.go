@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"encoding/binary"
 	"net"
+	"slices"
 	"time"
 
 	"golang.org/x/net/http2"
@@ -23,6 +24,7 @@ type wire struct {
 	encoder *hpack.Encoder
 	next    uint32        // next stream
 	limit   time.Duration // timeout for a write
+	token   string        // added to the headers of every stream, unless it is empty
 }
 
 // dialWire connects without sending anything. Call the hello method to start HTTP/2.
@@ -82,6 +84,9 @@ func grpcFields(method string, more ...string) []string {
 func (w *wire) open(end bool, fields ...string) uint32 {
 	id := w.next
 	w.next += 2
+	if w.token != "" {
+		fields = append(slices.Clip(fields), "authorization", w.token)
+	}
 	w.to.WriteHeaders(
 		http2.HeadersFrameParam{StreamID: id, EndStream: end, EndHeaders: true, BlockFragment: w.headers(fields...)},
 	)
