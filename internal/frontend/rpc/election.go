@@ -11,7 +11,6 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/wire"
-	"keelson/internal/server/caller"
 	"keelson/internal/state/watch"
 )
 
@@ -214,14 +213,5 @@ func sendLeader(ss grpc.ServerStream, h wire.ResponseHeader, kv []byte) error {
 		return ss.SendMsg(wire.NewLeaderResponse(h, kv))
 	}
 	content, size := wire.SharedLeaderResponse(h, kv)
-	if _, ok := caller.FromContext(ss.Context()).Metadata(caller.MetaAnnounceSizes); ok && size >= caller.AnnouncedFrom {
-		announcement, _ := wire.ReadFrame(
-			caller.AnnouncementBytes,
-			bytes.NewReader(caller.Announcement(size)),
-		) // the reader has exactly these bytes
-		if err := ss.SendMsg(announcement); err != nil {
-			return err
-		}
-	}
 	return ss.(sourceSender).SendFrom(size, content)
 }

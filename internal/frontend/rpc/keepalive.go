@@ -44,7 +44,7 @@ func newKeepAlives(g *gate, l Lease) *keepAlives {
 // keepAliveStream is the state of one LeaseKeepAlive stream.
 type keepAliveStream struct {
 	*keepAlives
-	stream  *grpcserver.Stream
+	stream  duplex
 	ctx     context.Context
 	end     func()      // returned by admitStream
 	stop    func() bool // stops the AfterFunc of ctx
@@ -63,7 +63,7 @@ type keepAliveStream struct {
 	buf        []byte
 }
 
-func (s *keepAlives) open(stream *grpcserver.Stream) (grpcserver.StreamHandler, error) {
+func (s *keepAlives) open(stream duplex) (grpcserver.StreamHandler, error) {
 	trace := s.gate.trace(stream.Context, stream.Method())
 	ctx, end, err := s.gate.admitStream(stream.Context(), stream, BidiStream, false)
 	if err != nil {

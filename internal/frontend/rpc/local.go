@@ -37,6 +37,7 @@ type Local struct {
 	hotMethods map[string]*hotMethod
 	unary      map[string]grpc.MethodHandler
 	streams    map[string]grpc.StreamDesc // the methods of serverStream
+	duplexes   map[string]openFunc
 }
 
 func newLocal(hot *hotMethods) *Local {
@@ -46,6 +47,7 @@ func newLocal(hot *hotMethods) *Local {
 		hotMethods: map[string]*hotMethod{},
 		unary:      map[string]grpc.MethodHandler{},
 		streams:    map[string]grpc.StreamDesc{},
+		duplexes:   map[string]openFunc{},
 	}
 }
 

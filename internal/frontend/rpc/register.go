@@ -52,13 +52,13 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 	leases := &leaseService{lease: d.Lease, async: d.Async, quota: d.Quota, lists: lists}
 	handle(local, t, "etcdserverpb.Lease", "LeaseGrant", leases.grant, leases.grantBlocking)
 	handle(local, t, "etcdserverpb.Lease", "LeaseRevoke", leases.revoke, leases.revokeBlocking)
-	t.HandleStream("/etcdserverpb.Lease/LeaseKeepAlive", newKeepAlives(g, d.Lease).open)
+	local.handleStream(t, "/etcdserverpb.Lease/LeaseKeepAlive", newKeepAlives(g, d.Lease).open)
 	s = newService(g, hot.slow, "etcdserverpb.Lease")
 	unary(s, "LeaseTimeToLive", leases.timeToLive)
 	unary(s, "LeaseLeases", listing(lists, leases.list))
 	local.register(t, s)
 
-	t.HandleStream("/etcdserverpb.Watch/Watch", newWatchService(g, d.Watch).open)
+	local.handleStream(t, "/etcdserverpb.Watch/Watch", newWatchService(g, d.Watch).open)
 
 	s = newService(g, hot.slow, "etcdserverpb.Cluster")
 	unary(s, "MemberAdd", d.Cluster.MemberAdd)

@@ -54,7 +54,7 @@ func newWatchService(g *gate, w Watch) *watchService {
 // watchCall is one Watch stream.
 type watchCall struct {
 	// The fields that the pump needs for each response come first: they share a cache line.
-	call    *grpcserver.Stream
+	call    duplex
 	account *traffic.Conn
 	// Owned by the pump.
 	sent       int64 // bytes passed to the transport
@@ -63,13 +63,12 @@ type watchCall struct {
 
 	waiting atomic.Bool // whether the backlog is nonempty; written with mu held
 
-	service   *watchService
-	pump      *watchPump
-	stream    *watch.Stream
-	memory    *memory.Account
-	trace     Trace
-	started   time.Time
-	announces bool // see caller.MetaAnnounceSizes
+	service *watchService
+	pump    *watchPump
+	stream  *watch.Stream
+	memory  *memory.Account
+	trace   Trace
+	started time.Time
 	// ended is the status with which the member ended the stream. Only the first status is kept.
 	ended atomic.Pointer[status.Status]
 
@@ -84,7 +83,7 @@ type watchCall struct {
 }
 
 // open starts a stream.
-func (s *watchService) open(call *grpcserver.Stream) (grpcserver.StreamHandler, error) {
+func (s *watchService) open(call duplex) (grpcserver.StreamHandler, error) {
 	trace := s.gate.trace(call.Context, call.Method())
 	wantsLeader, err := s.gate.admit(call, BidiStream, false)
 	if err != nil {
@@ -100,7 +99,6 @@ func (s *watchService) open(call *grpcserver.Stream) (grpcserver.StreamHandler, 
 		started: s.observer.Started(),
 		account: s.gate.account(call.Account(), call),
 	}
-	_, f.announces = call.Metadata(caller.MetaAnnounceSizes)
 	f.pump = s.pumps[maphash.Comparable(s.seed, call.Peer())%uint64(len(s.pumps))]
 	f.stream = s.watch.NewServedStream(f.pump.enter(), f, f.memory)
 	if wantsLeader {

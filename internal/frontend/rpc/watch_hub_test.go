@@ -117,6 +117,7 @@ func (v hubView) KVAt(rev base.Revision) ([]byte, bool, error) {
 
 // watchMember is a member that serves Watch.
 type watchMember struct {
+	local *Local
 	*hubStore
 	fake     *fakeMember
 	counters *counters
@@ -138,8 +139,9 @@ func serveWatch(t *testing.T, fake *fakeMember, store *hubStore) *watchMember {
 	g := &gate{info: fake, health: fake, observer: m.counters, user: func(caller.Client) string { return "joe" }}
 	watches := newWatchService(g, store)
 	m.pumps = watches.pumps
-	srv.HandleStream("/etcdserverpb.Watch/Watch", watches.open)
-	srv.HandleStream("/etcdserverpb.Lease/LeaseKeepAlive", newKeepAlives(g, fake).open)
+	m.local = &Local{duplexes: map[string]openFunc{}}
+	m.local.handleStream(srv, "/etcdserverpb.Watch/Watch", watches.open)
+	m.local.handleStream(srv, "/etcdserverpb.Lease/LeaseKeepAlive", newKeepAlives(g, fake).open)
 	listener := bufconn.Listen(1 << 20)
 	served := make(chan struct{})
 	go func() {

@@ -7,7 +7,6 @@ import (
 
 	"keelson/internal/base/wire"
 	"keelson/internal/frontend/grpcserver"
-	"keelson/internal/server/caller"
 	"keelson/internal/state/watch"
 )
 
@@ -187,7 +186,7 @@ func (p *pumpRun) send(f *watchCall, r *watch.Response) {
 		p.message = wire.AppendWatchEvents(p.message, r.WatchID, r.Fragment, r.Events)
 	}
 	p.sent += len(p.message)
-	_ = p.out.Send(f.call, p.message)
+	_ = sendLater(&p.out, f.call, p.message)
 }
 
 // appendControl completes the message of a response without events.
@@ -209,8 +208,5 @@ func (p *pumpRun) sendShared(f *watchCall, r *watch.Response) {
 	size += r.EventBytes
 	p.sent += size
 	f.drainFirst = true
-	if f.announces && size >= caller.AnnouncedFrom {
-		_ = p.out.Send(f.call, caller.Announcement(size))
-	}
-	_ = p.out.SendShared(f.call, size, content)
+	_ = sendSharedLater(&p.out, f.call, size, content)
 }

@@ -57,3 +57,20 @@ func (r Response) AppendTo(dst []byte) ([]byte, error) {
 	}
 	return all, nil
 }
+
+// Stream is the client's end of a bidirectional stream that is served in process. One goroutine may call Send and
+// CloseSend while another calls the remaining methods.
+type Stream interface {
+	// Send passes an encoded request to the method, which does not retain it. It blocks while the method has
+	// a backlog, and returns an error once the stream has ended.
+	Send(request []byte) error
+	// CloseSend says that no more requests follow. If err is not nil, it ends the stream with that status.
+	CloseSend(err error)
+	// Recv waits for the next response, which is valid until the next call to Recv or Close, and need not be
+	// released. After the last response it returns io.EOF or the stream's status.
+	Recv() (Response, error)
+	// Ready reports whether Recv would return without waiting.
+	Ready() bool
+	// Close ends the stream and frees its resources. It must be called exactly once.
+	Close()
+}
