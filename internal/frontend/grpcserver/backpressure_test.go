@@ -2,7 +2,6 @@ package grpcserver
 
 import (
 	"bytes"
-	"fmt"
 	"net"
 	"net/http"
 	"strings"
@@ -44,10 +43,10 @@ func TestServeWithoutKeepAlive(t *testing.T) {
 	})
 }
 
-func TestPausedConnectionIsClosedOnlyUnderPressure(t *testing.T) {
+func TestPausedConnectionIsClosedOnlyIfItPinsFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var pressure atomic.Bool
-		s := serverOf(t, Config{Clock: clock.Real{}, UnderPressure: pressure.Load})
+		var pinned atomic.Bool
+		s := serverOf(t, Config{Clock: clock.Real{}, SourcesPinFiles: pinned.Load})
 		defer s.Stop()
 		here, there := net.Pipe()
 		defer here.Close()
@@ -58,27 +57,27 @@ func TestPausedConnectionIsClosedOnlyUnderPressure(t *testing.T) {
 		}()
 		<-time.After(3 * defaultPingTimeout) // virtual time
 		if len(closed) > 0 {
-			t.Fatal("the paused connection was closed without pressure")
+			t.Fatal("the paused connection was closed although no files are pinned")
 		}
-		pressure.Store(true)
+		pinned.Store(true)
 		<-time.After(2 * defaultPingTimeout) // virtual time
 		if len(closed) == 0 {
-			t.Error("the paused connection is still open under pressure")
+			t.Error("the paused connection is still open although files are pinned")
 		}
 	})
 }
 
-func TestPausedStreamIsResetOnlyUnderPressure(t *testing.T) {
+func TestPausedStreamIsResetOnlyIfItPinsFiles(t *testing.T) {
 	clk := fakeclock.New(epoch())
-	var pressure atomic.Bool
+	var pinned atomic.Bool
 	checked := make(chan struct{}, 1)
 	cfg := still(clk)
-	cfg.UnderPressure = func() bool {
+	cfg.SourcesPinFiles = func() bool {
 		select {
 		case checked <- struct{}{}:
 		default:
 		}
-		return pressure.Load()
+		return pinned.Load()
 	}
 	const size = restBytes + 2*chunkBytes
 	src := newTestSource(bytes.NewReader(make([]byte, size)))
@@ -89,9 +88,9 @@ func TestPausedStreamIsResetOnlyUnderPressure(t *testing.T) {
 	<-checked
 	stop()
 	if got := c.roundTrip(); strings.Contains(got, "reset") {
-		t.Fatalf("without pressure: got %q, want no reset", got)
+		t.Fatalf("without pinned files: got %q, want no reset", got)
 	}
-	pressure.Store(true)
+	pinned.Store(true)
 	stop = keepMoving(clk, time.Duration(stalledAfter))
 	wantIn(t, c.until("reset"), "reset 1 ENHANCE_YOUR_CALM")
 	stop()
@@ -115,64 +114,31 @@ func TestManyCancellationsAreSlowedDown(t *testing.T) {
 	})
 }
 
-// The beginnings of many long requests may exceed MaxPartialBytes, because flow control allows them.
-func TestBurstOfLongRequests(t *testing.T) {
-	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{MaxPartialBytes: 100_000}})))
-	message := framed(strings.Repeat("x", 50_000))
-	for range 10 {
-		client.must(client.fr.WriteData(client.open(false, "/test.Inline/Unary"), false, message[:16_000]))
-	}
-	if got := client.roundTrip(); strings.Contains(got, "headers") {
-		t.Errorf("got %q, want no request to be rejected", got)
-	}
-}
-
-// Once long messages have used their share of the total, each connection sends one at a time.
-func TestLongRequestsOfAllConnectionsTakeTurns(t *testing.T) {
-	const size = 1 << 20
-	s := serverOf(t, Config{Limits: Limits{TotalPartialBytes: longShare * size * 5 / 2}})
-	l := listen(t, s)
-	message := framed(strings.Repeat("x", size))
-	for i, want := range []int64{2, 3, 4} {
-		client := raw(t, l)
-		for range 3 {
-			client.must(client.fr.WriteData(client.open(false, "/test.Inline/Unary"), false, message[:prefixBytes]))
-		}
-		client.roundTrip()
-		if got := s.budget.admitted.Load() / size; got != want {
-			t.Errorf("with %d connections: got %d admitted messages, want %d", i+1, got, want)
-		}
-	}
-}
-
-func TestHTTPRequestsBeyondTheLimitWait(t *testing.T) {
+func TestHTTPRequestsWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var started atomic.Int64
 		finish := make(chan struct{})
-		handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/watch" {
-				w.(http.Flusher).Flush()
-				<-r.Context().Done()
-				return
-			}
+		handler := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 			started.Add(1)
 			<-finish
 		})
-		client := raw(t, listen(t, serverOf(t, Config{HTTP: handler, Limits: Limits{MaxHTTPHandlers: 2}})))
+		budget := budgetOf(t, 32<<20)
+		occupy(t, budget, 86)
+		client := raw(t, listen(t, serverOf(t, Config{HTTP: handler, Memory: budget})))
+		const requests = 10
 		var ids []uint32
-		for _, path := range []string{"/watch", "/watch", "/watch", "/", "/", "/", "/"} {
-			ids = append(ids, client.open(true, path, ":method", "GET", "content-type", ""))
+		for range requests {
+			ids = append(ids, client.open(true, "/", ":method", "GET", "content-type", ""))
 		}
-		client.must(client.fr.WriteRSTStream(ids[5], http2.ErrCodeCancel))
+		client.must(client.fr.WriteRSTStream(ids[requests-2], http2.ErrCodeCancel))
 		synctest.Wait()
-		if n := started.Load(); n != 2 {
-			t.Errorf("got %d running handlers other than the watches, want 2", n)
+		if got, want := started.Load(), int64(allowanceBytes/handlerBytes); got != want {
+			t.Errorf("got %d running handlers, want %d", got, want)
 		}
 		close(finish)
-		last := fmt.Sprintf("headers %d end=true", ids[6])
-		wantIn(t, client.until(last), last+" :status=200")
-		if n := started.Load(); n != 3 {
-			t.Errorf("got %d handlers in all, want 3, because one request was canceled while it waited", n)
+		client.awaitEnds(requests - 1)
+		if got := started.Load(); got != requests-1 {
+			t.Errorf("got %d handlers in all, want %d, because one request was canceled while it waited", got, requests-1)
 		}
 	})
 }

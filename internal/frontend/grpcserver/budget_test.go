@@ -1,120 +1,84 @@
 package grpcserver
 
 import (
+	"context"
 	"fmt"
-	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
+	"time"
 
-	"golang.org/x/net/http2"
-	"google.golang.org/grpc/mem"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
 )
 
-// TestTotalPartialBytes checks the server-wide limit on incomplete requests. Connections that hold few
-// bytes can continue even after other connections have reached the limit.
-func TestTotalPartialBytes(t *testing.T) {
-	s := serverOf(t, Config{Limits: Limits{TotalPartialBytes: 100_000}})
-	l := listen(t, s)
-	message := framed(strings.Repeat("x", 50_000))
-	var hoarders []*rawClient
-	for range 5 { // 20,000 bytes each, which reaches the limit but does not exhaust the reserve
-		c := raw(t, l)
-		id := c.open(false, "/test.Inline/Unary")
-		c.must(c.fr.WriteData(id, false, message[:10_000]))
-		c.must(c.fr.WriteData(id, false, message[10_000:20_000]))
-		c.must(c.fr.WritePing(false, [8]byte{1}))
-		c.until("ping ack=true")
-		hoarders = append(hoarders, c)
-	}
-	other := raw(t, l)
-	other.call("/test.Inline/Unary", strings.Repeat("x", 10_000)) // fits into one frame
-	other.until("headers 1 end=true")
-	id := other.open(false, "/test.Inline/Unary")
-	little := framed(strings.Repeat("x", 200))
-	other.must(other.fr.WriteData(id, false, little[:100]))
-	other.must(other.fr.WriteData(id, true, little[100:]))
-	wantIn(t, other.until(fmt.Sprintf("headers %d end=true", id)), "grpc-status=0")
-	id = other.open(false, "/test.Inline/Unary")
-	other.must(other.fr.WriteData(id, false, message[:10_000]))
-	wantIn(t, other.until(fmt.Sprintf("headers %d end=true", id)), "too many unfinished requests")
-
-	c := hoarders[0]
-	c.must(c.fr.WriteRSTStream(1, http2.ErrCodeCancel))
-	c.must(c.fr.WritePing(false, [8]byte{2}))
-	c.until("ping ack=true 02")
-	id = other.open(false, "/test.Inline/Unary")
-	other.must(other.fr.WriteData(id, false, message[:10_000]))
-	other.must(other.fr.WriteData(id, false, message[10_000:15_000]))
-	other.must(other.fr.WritePing(false, [8]byte{3}))
-	if got := other.until("ping ack=true 03"); strings.Contains(got, "headers") {
-		t.Fatalf("the request was rejected although the budget is free again: %s", got)
-	}
-}
-
-// TestMessageWithoutEnd checks that a complete message counts toward the limit until END_STREAM arrives.
-func TestMessageWithoutEnd(t *testing.T) {
-	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{TotalPartialBytes: 50_000}})))
-	message := framed(strings.Repeat("x", 10_000))
-	for range 6 {
-		client.must(client.fr.WriteData(client.open(false, "/test.Inline/Unary"), false, message))
-	}
-	wantIn(t, client.until("headers 11 end=true"), "too many unfinished requests")
-}
-
-// TestTotalQueuedBytes checks the limit on responses queued for clients that do not read. Calls from
-// these clients wait, but other calls do not. Every call eventually gets its response.
-func TestTotalQueuedBytes(t *testing.T) {
-	const respBytes, calls = 100_000, 30
-	s := serverOf(t, Config{Limits: Limits{TotalQueuedBytes: 5 * respBytes}})
-	var started atomic.Int64
-	s.HandleUnary("/test.Inline/Large", func(c *Call) {
-		started.Add(1)
-		c.ReplyBuffer(mem.SliceBuffer(make([]byte, respBytes)))
+// budgetOf returns a running budget. Its clock is virtual inside a synctest bubble.
+func budgetOf(t testing.TB, total int) *memory.Budget {
+	b := memory.New(memory.Config{Total: int64(total), Clock: clock.Real{}})
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { b.Run(ctx) })
+	t.Cleanup(func() {
+		cancel()
+		running.Wait()
+		if left := b.Stats().ByClient; len(left) > 0 {
+			t.Errorf("accounts at the end of the test = %v, want none", left)
+		}
 	})
-	l := listen(t, s)
-	var hoarders []*rawClient
-	for range 3 {
-		c := raw(t, l, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0})
-		for range calls {
-			c.call("/test.Inline/Large", "")
+	return b
+}
+
+// occupy has another client take a percentage of the budget, until the test ends or closes the account.
+func occupy(t testing.TB, b *memory.Budget, percent int) *memory.Account {
+	const withReserve = 17 // sixteenths of its charges that an account takes from the budget
+	a := b.Open("another client", 0, nil)
+	a.Add(memory.Watches, int(b.Total())/100*percent/withReserve*16)
+	t.Cleanup(a.Close)
+	return a
+}
+
+// charged returns how many bytes the server's budget holds for a purpose.
+func charged(s *Server, p memory.Purpose) int { return int(s.cfg.Memory.Stats().ByPurpose[p]) }
+
+// connRecorder is an Observer that remembers the connections of a server.
+type connRecorder struct {
+	Observer
+	srv   *Server
+	conns map[*conn]bool // guarded by srv.mu
+}
+
+func (r *connRecorder) ConnOpened() {
+	r.srv.mu.Lock()
+	for c := r.srv.mu.conns; c != nil && !r.conns[c]; c = c.nextConn {
+		r.conns[c] = true
+	}
+	r.srv.mu.Unlock()
+	r.Observer.ConnOpened()
+}
+
+// checkReleased checks that a connection which has ended holds only its fixed cost. An account keeps counting after
+// it is closed, so this finds charges that would have stayed for the life of a connection. It waits for handlers
+// and compressors that are still ending.
+func checkReleased(t testing.TB, c *conn) {
+	t.Helper()
+	const want = "bytes=0 streams=0 pending=0 queued=0 granted=0 ready=false"
+	ticker := time.NewTicker(time.Millisecond)
+	defer ticker.Stop()
+	for start := time.Now(); ; <-ticker.C {
+		c.mu.Lock()
+		o, calls := &c.mu.out, c.mu.calls
+		extra := int(c.memory.Held()) - c.fixedCost() - c.reader.charged - o.charged
+		if calls.inflight > 0 && extra >= calls.inflight*callBytes { // the test has not responded to all calls
+			extra = 0
 		}
-		c.must(c.fr.WritePing(false, [8]byte{7}))
-		c.until("ping ack=true 07")
-		hoarders = append(hoarders, c)
-	}
-	if n := started.Load(); n > 10 {
-		t.Fatalf("%d calls were started although nothing is read", n)
-	}
-	other := raw(t, l, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20})
-	other.must(other.fr.WriteWindowUpdate(0, 1<<30))
-	for range 10 {
-		id := other.call("/test.Inline/Large", "")
-		other.until(fmt.Sprintf("headers %d end=true", id))
-	}
-	cs := open(t, dial(t, l), testContext(t), "/test.Echo/Server") // the method sends three messages
-	if err := cs.SendMsg(value(strings.Repeat("y", 50_000))); err != nil {
-		t.Fatal(err)
-	}
-	if err := cs.CloseSend(); err != nil {
-		t.Fatal(err)
-	}
-	for range 3 {
-		if err := cs.RecvMsg(new(bytesValue)); err != nil {
-			t.Fatal(err)
+		got := fmt.Sprintf("bytes=%d streams=%d pending=%d queued=%d granted=%d ready=%v",
+			extra, len(c.mu.streams.open), calls.pending, o.send.queued, o.chunks.granted, o.hasReady())
+		c.mu.Unlock()
+		if got == want {
+			return
 		}
-	}
-	for _, c := range hoarders {
-		c.must(c.fr.WriteWindowUpdate(0, 1<<30))
-		c.must(c.fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20}))
-		for ended := 0; ended < calls; {
-			for line := range strings.SplitSeq(c.until("headers"), "\n") {
-				if strings.HasPrefix(line, "headers") && strings.Contains(line, "end=true") {
-					ended++
-				}
-			}
+		if time.Since(start) > patience/4 {
+			t.Errorf("a connection that has ended holds %q, want %q", got, want)
+			return
 		}
-	}
-	if n := s.budget.queued.Load(); n != 0 {
-		t.Errorf("%d bytes are counted, but nothing is queued", n)
 	}
 }

@@ -46,12 +46,16 @@ func (r requester) Peer() *peer.Peer                   { return r.peer }
 
 // openAccount opens the connection's memory account.
 func (c *conn) openAccount() {
-	fixed := connBytes
-	if c.tls != nil {
-		fixed += tlsBytes
-	}
-	c.memory = c.srv.cfg.Memory.Open(memory.Host(c.peer.Addr), fixed, accountOwner{c})
+	c.memory = c.srv.cfg.Memory.Open(memory.Host(c.peer.Addr), c.fixedCost(), accountOwner{c})
 	c.ctx = memory.NewContext(c.ctx, c.memory)
+}
+
+// fixedCost returns the memory of an idle connection.
+func (c *conn) fixedCost() int {
+	if c.tls != nil {
+		return connBytes + tlsBytes
+	}
+	return connBytes
 }
 
 // identify moves the memory account to the client's identity if the headers prove one. It runs before the request

@@ -67,14 +67,11 @@ func TestCompressionDelaysNoOtherCall(t *testing.T) {
 	for range maxCompressors {
 		<-slowly.started
 	}
-	if n := s.budget.queued.Load(); n != 0 {
-		t.Errorf("%d bytes are counted, but nothing is queued", n)
-	}
 }
 
 // TestCompressedStream checks that compressed messages arrive in order, followed by the trailers.
 func TestCompressedStream(t *testing.T) {
-	s, cc := start(t, Config{})
+	_, cc := start(t, Config{})
 	for _, method := range []string{"/test.Inline/Bidi", "/test.Echo/Bidi"} {
 		cs := open(t, cc, testContext(t), method, grpc.UseCompressor("gzip"))
 		for i := range 10 {
@@ -96,19 +93,16 @@ func TestCompressedStream(t *testing.T) {
 			t.Fatalf("%s: RecvMsg after the last message = %v, want EOF", method, err)
 		}
 	}
-	if n := s.budget.queued.Load(); n != 0 {
-		t.Errorf("%d bytes are counted, but nothing is queued", n)
-	}
 }
 
-// TestCompressedFrom checks that a message from a Source is compressed if the limits allow it, and
-// otherwise sent uncompressed. Reserved memory must be released.
+// TestCompressedFrom checks that a message from a Source is compressed if there is memory for it, and
+// otherwise sent uncompressed.
 func TestCompressedFrom(t *testing.T) {
 	const limit = 4 << 20
 	for size, flag := range map[int]byte{1 << 20: 1, limit: 0} {
 		want := pattern(size)
 		src := newTestSource(bytes.NewReader(want))
-		s := fromOn(t, Config{Limits: Limits{MaxQueuedBytes: limit}}, size, src)
+		s := fromOn(t, Config{Memory: budgetOf(t, limit)}, size, src)
 		c := raw(t, listen(t, s))
 		c.must(c.fr.WriteWindowUpdate(0, 1<<30))
 		data, end := c.body(c.call("/test.Inline/From", "", "grpc-encoding", "gzip"), 1<<20)
@@ -128,9 +122,6 @@ func TestCompressedFrom(t *testing.T) {
 				t.Errorf("decompressing a message of %d bytes: got %d bytes, %v; want the source's bytes",
 					size, len(got), err)
 			}
-		}
-		if n := s.budget.queued.Load(); n != 0 {
-			t.Errorf("%d bytes: %d are counted, but nothing is queued", size, n)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package grpcserver
 
 import (
 	"bytes"
-	"fmt"
 	"io"
 	"net"
 	"slices"
@@ -62,21 +61,7 @@ func FuzzConnection(f *testing.F) {
 		c := s.open(&scriptConn{script: append(hello, script...), piece: max(1, piece)}, true)
 		s.serve(c)
 		s.handlers.Wait()
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		left := fmt.Sprint(
-			len(c.mu.streams.open),
-			c.mu.recv.buffered,
-			c.mu.out.send.queued,
-			c.mu.calls.inflight,
-			c.mu.recv.admitted,
-			c.mu.out.send.ready.first,
-			s.budget.buffered.Load(),
-			s.budget.queued.Load(),
-		)
-		if left != "0 0 0 0 0 <nil> 0 0" {
-			t.Fatalf("state after the connection closed = %q, want all zero", left)
-		}
+		checkReleased(t, c)
 		if len(c.reader.buffer.bytes) > maxReadBuffer {
 			t.Fatalf("the read buffer has %d bytes, want at most %d", len(c.reader.buffer.bytes), maxReadBuffer)
 		}
@@ -89,7 +74,8 @@ func FuzzHeaderBlocks(f *testing.F) {
 	f.Add([]byte("\x5f\x10application/grpc|\xbe|\xbe|\x20|\xbe"))
 	s := serverOf(f, Config{})
 	f.Fuzz(func(t *testing.T, script []byte) {
-		c := newConn(s, &scriptConn{})
+		c := newConn(s, &scriptConn{}, true)
+		defer c.memory.Close()
 		var want []hpack.HeaderField
 		plain := hpack.NewDecoder(defaultTableBytes, func(h hpack.HeaderField) { want = append(want, h) })
 		plain.SetMaxStringLength(s.cfg.Limits.MaxHeaderBytes)

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
 )
 
 // patience is the timeout of tests that wait for an event.
@@ -165,22 +166,30 @@ func serverOf(t testing.TB, cfg Config) *Server {
 	if cfg.Logger == nil {
 		cfg.Logger = zap.NewNop()
 	}
+	if cfg.Memory == nil {
+		cfg.Memory = memory.New(memory.Config{Total: 1 << 30, Clock: cfg.Clock})
+	}
 	s := New(cfg)
 	s.RegisterService(&echoDesc, echoServer{})
 	inlineEcho(s)
 	return s
 }
 
-// listen serves s on an in-memory listener.
+// listen serves s on an in-memory listener. At the end of the test, it checks that no charge is left.
 func listen(t testing.TB, s *Server) *bufconn.Listener {
 	t.Helper()
 	l := bufconn.Listen(256 << 10)
 	served := make(chan error, 1)
+	seen := &connRecorder{Observer: s.cfg.Observer, srv: s, conns: map[*conn]bool{}}
+	s.cfg.Observer = seen
 	go func() { served <- s.Serve(l) }()
 	t.Cleanup(func() {
 		s.Stop()
 		if err := <-served; err != nil && !errors.Is(err, grpc.ErrServerStopped) {
 			t.Errorf("Serve = %v, want nil or ErrServerStopped", err)
+		}
+		for c := range seen.conns {
+			checkReleased(t, c)
 		}
 	})
 	return l

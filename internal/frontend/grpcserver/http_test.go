@@ -142,18 +142,17 @@ func TestHTTPConversation(t *testing.T) {
 }
 
 func TestHTTPGivenUp(t *testing.T) {
-	ended := make(chan error, 1)
+	started, ended := make(chan struct{}), make(chan error, 1)
 	s := serverOf(t, Config{HTTP: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		close(started)
 		<-r.Context().Done()
 		_, err := r.Body.Read(make([]byte, 1))
 		ended <- err
 	})})
-	ctx, cancel := context.WithCancel(testContext(t))
 	client := raw(t, listen(t, s))
 	id := client.open(false, "/wait", "content-type", "")
+	<-started
 	client.must(client.fr.WriteRSTStream(id, http2.ErrCodeCancel))
-	cancel()
-	<-ctx.Done()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Fatalf("handler of a reset stream: got error %v, want %v", err, context.Canceled)
 	}

@@ -164,7 +164,7 @@ func inflightBytes(t *testing.T, size, charge int) {
 			h.none(t, client)
 		}
 	}
-	if n := h.budget.inflight.Load(); n != 0 {
+	if n := h.inflight.Load(); n != 0 {
 		t.Errorf("%d bytes are counted when nothing is in flight", n)
 	}
 }
@@ -196,7 +196,7 @@ func TestInflightShare(t *testing.T) {
 			running = append(running, <-h.arrived)
 		}
 	}
-	if n := h.budget.inflight.Load(); n != 0 {
+	if n := h.inflight.Load(); n != 0 {
 		t.Errorf("%d bytes are counted when nothing is in flight", n)
 	}
 }
@@ -205,7 +205,7 @@ func TestInflightShare(t *testing.T) {
 // queued, and continue when the client reads.
 func TestClientThatDoesNotRead(t *testing.T) {
 	const respBytes, calls = 100000, 50
-	s := serverOf(t, Config{Limits: Limits{MaxQueuedBytes: 5 * respBytes}})
+	s := serverOf(t, Config{Memory: budgetOf(t, 10*respBytes)})
 	var started atomic.Int64
 	s.HandleUnary("/test.Inline/Large", func(c *Call) {
 		started.Add(1)
@@ -222,14 +222,7 @@ func TestClientThatDoesNotRead(t *testing.T) {
 	}
 	client.must(client.fr.WriteWindowUpdate(0, 1<<30))
 	client.must(client.fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20}))
-	ended := 0
-	for ended < calls {
-		for line := range strings.SplitSeq(client.until("headers"), "\n") {
-			if strings.HasPrefix(line, "headers") && strings.Contains(line, "end=true") {
-				ended++
-			}
-		}
-	}
+	client.awaitEnds(calls)
 }
 
 // TestOnDrain checks that OnDrain calls its function when the client has read.
@@ -313,7 +306,7 @@ func TestClientWithoutTable(t *testing.T) {
 
 // TestManyLongMessages checks that deferred long messages arrive one after the other.
 func TestManyLongMessages(t *testing.T) {
-	_, cc := start(t, Config{Limits: Limits{MaxPartialBytes: 12 << 20}})
+	_, cc := start(t, Config{Memory: budgetOf(t, 12<<20)})
 	in := value(strings.Repeat("x", 300<<10))
 	ctx := testContext(t)
 	var calls sync.WaitGroup

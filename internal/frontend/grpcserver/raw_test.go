@@ -275,3 +275,20 @@ func (c *rawClient) flood(frames, bytes int) {
 		}
 	}
 }
+
+// awaitEnds reads frames until n streams have ended with HEADERS. A reset fails the test.
+func (c *rawClient) awaitEnds(n int) {
+	c.t.Helper()
+	for n > 0 {
+		f, err := c.fr.ReadFrame()
+		c.must(err)
+		switch f := f.(type) {
+		case *http2.MetaHeadersFrame:
+			if f.StreamEnded() {
+				n--
+			}
+		case *http2.RSTStreamFrame, *http2.GoAwayFrame:
+			c.t.Fatalf("got frame %q, want %d more responses", describe(f), n)
+		}
+	}
+}

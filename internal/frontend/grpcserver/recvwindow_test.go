@@ -39,7 +39,9 @@ func TestConnectionWindowIsExact(t *testing.T) {
 // long message.
 func TestAbandonedMessagesFreeCapacity(t *testing.T) {
 	const size = 100_000
-	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{MaxPartialBytes: longShare * size * 3 / 2}})))
+	budget := budgetOf(t, 32<<20)
+	occupy(t, budget, 86) // only the overdraft is left
+	client := raw(t, listen(t, serverOf(t, Config{Memory: budget})))
 	message := framed(strings.Repeat("x", size))
 	begin := func() uint32 {
 		id := client.open(false, "/test.Inline/Unary")

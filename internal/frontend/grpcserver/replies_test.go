@@ -147,10 +147,11 @@ func TestFlushToMany(t *testing.T) {
 // TestNonblockingWriteIsNoStall checks that a nonblocking write is not mistaken for a write that has blocked
 // for too long.
 func TestNonblockingWriteIsNoStall(t *testing.T) {
-	s := serverOf(t, Config{UnderPressure: func() bool { return true }})
+	s := serverOf(t, Config{SourcesPinFiles: func() bool { return true }})
 	there, here := net.Pipe()
 	defer there.Close()
-	c := newConn(s, here)
+	c := newConn(s, here, true)
+	defer c.memory.Close()
 	c.mu.Lock()
 	c.mu.keepalive.handshakeUntil = 0
 	c.mu.out.writing = true // as writeNonblockingUnlocking does

@@ -29,7 +29,7 @@ func still(clk *fakeclock.Clock) Config {
 		Clock:             clk,
 		KeepAliveInterval: never,
 		KeepAliveTimeout:  never,
-		UnderPressure:     func() bool { return true },
+		SourcesPinFiles:   func() bool { return true },
 	}
 }
 
@@ -72,10 +72,11 @@ func pattern(n int) []byte { return bytes.Repeat([]byte("0123456789abcdefghi"), 
 
 // A client may grant one byte at a time. Then even the message prefix is split.
 func TestReplyFromOneByteAtATime(t *testing.T) {
-	want := pattern(40)
-	for _, limit := range []int{0, 1} { // the response is queued as a whole, or sent in chunks
+	want := pattern(8 << 10)               // together with the call, more than an account always gets
+	for _, percent := range []int{0, 86} { // the response is queued as a whole, or sent in chunks
 		cfg := still(fakeclock.New(epoch()))
-		cfg.Limits.MaxQueuedBytes = limit
+		cfg.Memory = budgetOf(t, 32<<20)
+		occupy(t, cfg.Memory, percent)
 		src := newTestSource(bytes.NewReader(want))
 		c := raw(t, listen(t, fromOn(t, cfg, len(want), src)), http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1})
 		data, end := c.body(c.call("/test.Inline/From", ""), 1)
@@ -107,10 +108,10 @@ func TestReplyFromSlowClient(t *testing.T) {
 	}
 }
 
-// Short responses and short remainders are read in full only as far as MaxQueuedBytes allows. The other
+// Short responses and short remainders are read in full only as far as memory allows. The other
 // sources wait. All responses eventually arrive.
 func TestReplyFromManySlow(t *testing.T) {
-	for _, size := range []int{3 * restBytes / 4, shortBytes / 2} {
+	for _, size := range []int{3 * restBytes / 4, 7 * shortBytes / 8} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) { replyFromManySlow(t, size) })
 	}
 }
@@ -119,13 +120,15 @@ func replyFromManySlow(t *testing.T, size int) {
 	const calls = 5
 	clk, want := fakeclock.New(epoch()), pattern(size)
 	cfg := still(clk)
-	cfg.Limits.MaxQueuedBytes = 5 * size / 2
+	const fixedBytes = connBytes + calls*(streamBytes+callBytes) + 20<<10
+	cfg.Memory = budgetOf(t, (fixedBytes+5*size/2)*100/60) // a lone client waits at 60%
 	s := serverOf(t, cfg)
-	running := make(chan *Call, calls)
+	running, allRunning := make(chan *Call, calls), make(chan struct{})
 	closed := make(chan struct{}, calls)
 	s.HandleUnary("/test.Inline/From", func(c *Call) {
 		c.Go(func(context.Context) {
 			running <- c
+			<-allRunning
 			src := newTestSource(bytes.NewReader(want))
 			src.closed = closed
 			if err := c.ReplyFrom(size, src, func() {}); err != nil {
@@ -150,6 +153,7 @@ func replyFromManySlow(t *testing.T, size int) {
 	for range calls {
 		all = append(all, <-running)
 	}
+	close(allRunning)
 	until(func(c *Call) bool { return c.timer.stallAt != 0 || c.response.ended })
 	clk.Advance(time.Duration(slowAfter + granularity))
 	until(func(c *Call) bool { return c.timer.stallResets || c.response.ended })
