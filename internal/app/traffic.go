@@ -31,7 +31,9 @@ func (a activity) Top(ctx context.Context, r *keelsonv1.TopRequest) (*keelsonv1.
 		Leader:     a.m.replica.State().Leader == a.m.ID(),
 	}
 	out.SingleKeyLeases = int64(a.m.r.machine.Leases.WithOneKey())
-	a.m.traffic.Top(limit, out)
+	held := a.m.Memory.Stats()
+	out.MemoryBudgetBytes = held.Total
+	a.m.traffic.Top(limit, held.ByClient, out)
 	return out, nil
 }
 

@@ -3087,15 +3087,18 @@ type TopResponse struct {
 	Seconds float64 `protobuf:"fixed64,4,opt,name=seconds,proto3" json:"seconds,omitempty"`
 	// total is the load from all clients. clients is exact. groups and keys are estimated from a sample
 	// of one in 16 requests plus all large requests, and include only entries that are certain to be
-	// among the busiest. All lists are sorted by cpu_us.
+	// among the busiest. All lists are sorted by cpu_us. If there are more clients than the limit, a
+	// quarter of the rows go to the clients that hold the most memory.
 	Total   *Work   `protobuf:"bytes,5,opt,name=total,proto3" json:"total,omitempty"`
 	Clients []*Work `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`
 	Groups  []*Work `protobuf:"bytes,7,rep,name=groups,proto3" json:"groups,omitempty"`
 	Keys    []*Work `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty"`
 	// single_key_leases is the number of leases with exactly one key, in the whole cluster.
 	SingleKeyLeases int64 `protobuf:"varint,9,opt,name=single_key_leases,json=singleKeyLeases,proto3" json:"single_key_leases,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// memory_budget_bytes is how much memory all clients together may hold.
+	MemoryBudgetBytes int64 `protobuf:"varint,10,opt,name=memory_budget_bytes,json=memoryBudgetBytes,proto3" json:"memory_budget_bytes,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *TopResponse) Reset() {
@@ -3191,6 +3194,13 @@ func (x *TopResponse) GetSingleKeyLeases() int64 {
 	return 0
 }
 
+func (x *TopResponse) GetMemoryBudgetBytes() int64 {
+	if x != nil {
+		return x.MemoryBudgetBytes
+	}
+	return 0
+}
+
 // Work is the load on a member from one client, or for one key or group of keys.
 type Work struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3225,7 +3235,9 @@ type Work struct {
 	LargeLists    int64 `protobuf:"varint,17,opt,name=large_lists,json=largeLists,proto3" json:"large_lists,omitempty"`
 	LargeListKeys int64 `protobuf:"varint,18,opt,name=large_list_keys,json=largeListKeys,proto3" json:"large_list_keys,omitempty"`
 	// user_agent is taken from one of the client's connections.
-	UserAgent     string `protobuf:"bytes,19,opt,name=user_agent,json=userAgent,proto3" json:"user_agent,omitempty"`
+	UserAgent string `protobuf:"bytes,19,opt,name=user_agent,json=userAgent,proto3" json:"user_agent,omitempty"`
+	// memory_bytes is how much of the member's memory the client holds now.
+	MemoryBytes   int64 `protobuf:"varint,20,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3391,6 +3403,13 @@ func (x *Work) GetUserAgent() string {
 		return x.UserAgent
 	}
 	return ""
+}
+
+func (x *Work) GetMemoryBytes() int64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
 }
 
 type SlowRequest struct {
@@ -3891,7 +3910,7 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\rlargest_bytes\x18\a \x01(\x03R\flargestBytes\"\"\n" +
 	"\n" +
 	"TopRequest\x12\x14\n" +
-	"\x05limit\x18\x01 \x01(\x05R\x05limit\"\xcd\x02\n" +
+	"\x05limit\x18\x01 \x01(\x05R\x05limit\"\xfd\x02\n" +
 	"\vTopResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x1f\n" +
 	"\vmember_name\x18\x02 \x01(\tR\n" +
@@ -3902,7 +3921,9 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\aclients\x18\x06 \x03(\v2\x10.keelson.v1.WorkR\aclients\x12(\n" +
 	"\x06groups\x18\a \x03(\v2\x10.keelson.v1.WorkR\x06groups\x12$\n" +
 	"\x04keys\x18\b \x03(\v2\x10.keelson.v1.WorkR\x04keys\x12*\n" +
-	"\x11single_key_leases\x18\t \x01(\x03R\x0fsingleKeyLeases\"\x82\x04\n" +
+	"\x11single_key_leases\x18\t \x01(\x03R\x0fsingleKeyLeases\x12.\n" +
+	"\x13memory_budget_bytes\x18\n" +
+	" \x01(\x03R\x11memoryBudgetBytes\"\xa5\x04\n" +
 	"\x04Work\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04puts\x18\x02 \x01(\x03R\x04puts\x12\x12\n" +
@@ -3926,7 +3947,8 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"largeLists\x12&\n" +
 	"\x0flarge_list_keys\x18\x12 \x01(\x03R\rlargeListKeys\x12\x1d\n" +
 	"\n" +
-	"user_agent\x18\x13 \x01(\tR\tuserAgent\"#\n" +
+	"user_agent\x18\x13 \x01(\tR\tuserAgent\x12!\n" +
+	"\fmemory_bytes\x18\x14 \x01(\x03R\vmemoryBytes\"#\n" +
 	"\vSlowRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x05R\x05limit\"~\n" +
 	"\fSlowResponse\x12\x1b\n" +

@@ -23,7 +23,7 @@ func topCommand(c *ctl) *cobra.Command {
 	f := topFlags{rows: 10}
 	cmd := c.command("top", "Shows the busiest clients and keys", func(cmd *cobra.Command, _ []string) error {
 		if orders[f.sort] == nil || f.rows < 1 {
-			return badArguments("--sort must be cpu, requests, written or read, and -n must be at least 1")
+			return badArguments("--sort must be cpu, requests, written, read or memory, and -n must be at least 1")
 		}
 		cfg, endpoints, err := c.oneByOne(cmd, &cluster)
 		if err != nil {
@@ -57,7 +57,7 @@ appear under its address.`
 	fs.BoolVar(&cluster, "cluster", false, "show totals for all members of the cluster")
 	fs.BoolVar(&once, "once", false, "print once and exit, even on a terminal")
 	fs.BoolVar(&f.keys, "keys", false, "show the busiest keys")
-	fs.StringVar(&f.sort, "sort", "cpu", "column to sort by: cpu, requests, written or read")
+	fs.StringVar(&f.sort, "sort", "cpu", "column to sort by: cpu, requests, written, read or memory")
 	fs.IntVarP(&f.rows, "rows", "n", 10, "number of rows in each table")
 	waiting.add(fs)
 	return cmd
@@ -114,6 +114,7 @@ var orders = map[string]func(w *keelsonv1.Work) int64{
 	"requests": (*keelsonv1.Work).GetRequests,
 	"written":  (*keelsonv1.Work).GetWrittenBytes,
 	"read":     (*keelsonv1.Work).GetReadBytes,
+	"memory":   (*keelsonv1.Work).GetMemoryBytes,
 }
 
 type topResult struct {

@@ -35,7 +35,7 @@ func TestCounted(t *testing.T) {
 		srv.ServeConn(newCalls(t, "/etcdserverpb.KV/"+c.method, c.request, 1000))
 		srv.Stop()
 		var a keelsonv1.TopResponse
-		meter.Top(10, &a)
+		meter.Top(10, nil, &a)
 		if c.want(a.Total) != 1000 || a.Total.Requests != 1000 || len(a.Clients) != 1 || len(a.Keys) != 1 ||
 			a.Keys[0].Name != string(key) ||
 			len(a.Groups) != 1 ||
@@ -109,7 +109,7 @@ func TestWatchersCounted(t *testing.T) {
 	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{}))
 	client := func() *keelsonv1.Work {
 		var a keelsonv1.TopResponse
-		m.meter.Top(10, &a)
+		m.meter.Top(10, nil, &a)
 		if len(a.Clients) != 1 || !strings.HasPrefix(a.Clients[0].Name, "joe@") {
 			t.Fatalf("clients = %v, want only joe", a.Clients)
 		}

@@ -9,8 +9,8 @@ import (
 )
 
 // Top fills in the response with the activity of the last 30 to 60 seconds. The given limit applies
-// separately to the clients, groups and keys.
-func (m *Meter) Top(limit int, to *keelsonv1.TopResponse) {
+// separately to the clients, groups and keys. The held argument is the memory of each client, in bytes.
+func (m *Meter) Top(limit int, held map[string]int64, to *keelsonv1.TopResponse) {
 	clients, groups, keys := rows{}, rows{}, rows{}
 	to.Seconds = m.collect(clients, groups, keys)
 	var total row
@@ -21,9 +21,35 @@ func (m *Meter) Top(limit int, to *keelsonv1.TopResponse) {
 		to.Clients = append(to.Clients, r.clientMessage(name))
 	}
 	to.Total = total.clientMessage("")
-	to.Clients = busiest(to.Clients, limit)
+	addMemory(to, held)
+	to.Clients = busiestOrLargest(to.Clients, limit)
 	to.Groups = busiest(estimates(groups), limit)
 	to.Keys = busiest(estimates(keys), limit)
+}
+
+// addMemory sets the memory of the clients, and adds rows for those that hold memory but have sent no requests.
+func addMemory(to *keelsonv1.TopResponse, held map[string]int64) {
+	byName := map[string]*keelsonv1.Work{}
+	for _, w := range to.Clients {
+		byName[w.Name] = w
+	}
+	for name, bytes := range held {
+		w := byName[name]
+		if w == nil {
+			w = &keelsonv1.Work{Name: name}
+			to.Clients = append(to.Clients, w)
+		}
+		w.MemoryBytes = bytes
+		to.Total.MemoryBytes += bytes
+	}
+}
+
+// busiestOrLargest is like busiest, but gives a quarter of the rows to the remaining clients that hold the most
+// memory. A client that has stopped reading uses no CPU time, but may be the one that an operator is looking for.
+func busiestOrLargest(all []*keelsonv1.Work, limit int) []*keelsonv1.Work {
+	rest := all[len(busiest(all, limit-limit/4)):]
+	slices.SortStableFunc(rest, func(a, b *keelsonv1.Work) int { return cmp.Compare(b.MemoryBytes, a.MemoryBytes) })
+	return busiest(all[:min(len(all), limit)], limit)
 }
 
 // collect adds up both windows, and returns the time that they cover.

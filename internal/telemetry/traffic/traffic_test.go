@@ -21,7 +21,7 @@ func newMeter() (*Meter, *fakeclock.Clock) {
 
 func (m *Meter) top(limit int) *keelsonv1.TopResponse {
 	var a keelsonv1.TopResponse
-	m.Top(limit, &a)
+	m.Top(limit, nil, &a)
 	return &a
 }
 
@@ -261,5 +261,22 @@ func BenchmarkCount(b *testing.B) {
 	for b.Loop() {
 		c.put(keys[i%len(keys)], 100)
 		i++
+	}
+}
+
+// TestClientsThatOnlyHoldMemory checks that such a client is listed even if busier clients could fill the table.
+func TestClientsThatOnlyHoldMemory(t *testing.T) {
+	a := &keelsonv1.TopResponse{Total: &keelsonv1.Work{}}
+	for i := range 8 {
+		a.Clients = append(a.Clients, &keelsonv1.Work{Name: fmt.Sprint("busy", i), CpuUs: int64(100 - i)})
+	}
+	addMemory(a, map[string]int64{"busy0": 10, "idle": 1, "stalled": 1000})
+	var got []string
+	for _, w := range busiestOrLargest(a.Clients, 4) {
+		got = append(got, fmt.Sprint(w.Name, "=", w.MemoryBytes))
+	}
+	const want = "[busy0=10 busy1=0 busy2=0 stalled=1000]"
+	if fmt.Sprint(got) != want || a.Total.MemoryBytes != 1011 {
+		t.Errorf("got clients %v with %d bytes in total, want %s with 1011", got, a.Total.MemoryBytes, want)
 	}
 }

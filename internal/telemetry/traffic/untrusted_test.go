@@ -23,7 +23,7 @@ func FuzzTop(f *testing.F) {
 		put := Request{Kind: Put, CPU: 2 * largeCPU}
 		conn.Sample(put, []byte(text), conn.Count(put))
 		var top keelsonv1.TopResponse
-		meter.Top(1, &top)
+		meter.Top(1, nil, &top)
 		for _, rows := range [][]*keelsonv1.Work{top.Clients, top.Groups, top.Keys} {
 			if len(rows) != 1 || !safetext.IsPrintable(rows[0].Name) {
 				t.Errorf("%q: got %v, want one row with a printable name", text, rows)

@@ -21,19 +21,24 @@ const (
 	busyCPUUs    = 10_000
 	// many is the number of single-key watchers or leases above which we add a note.
 	many = 1000
+	// largeMemoryPercent is low because it refers to all members together, and a client may use only one of them.
+	largeMemoryPercent = 10
 )
 
 // ClientNote returns the note for a row of a.Clients.
 func ClientNote(a *keelsonv1.TopResponse, w *keelsonv1.Work) string {
-	var work, watchers string
+	var work, memory, watchers string
 	busy := frequent(a, a.Total.Requests, busyRequests) || frequent(a, a.Total.CpuUs, busyCPUUs)
 	if n := Share(w.CpuUs, a.Total.CpuUs); n > 50 && busy && len(a.Clients) > 1 && w.Name != traffic.Others {
 		work = fmt.Sprintf("causes %d %% of the load", n)
 	}
+	if n := Share(w.MemoryBytes, a.MemoryBudgetBytes); n >= largeMemoryPercent && a.MemoryBudgetBytes > 0 {
+		memory = fmt.Sprintf("holds %d %% of the memory for clients", n)
+	}
 	if w.KeyWatchers > many {
 		watchers = fmt.Sprintf("watches %s single keys: consider one prefix watch instead", humanize.Comma(w.KeyWatchers))
 	}
-	return join(work, listNote(a, w, "lists %s keys %s, without a limit"), watchers)
+	return join(work, memory, listNote(a, w, "lists %s keys %s, without a limit"), watchers)
 }
 
 // GroupNote returns the note for a row of a.Groups.

@@ -72,6 +72,8 @@ func TestNotes(t *testing.T) {
 		{ClientNote(busy, &work{CpuUs: 51, Name: traffic.Others}), ""},
 		{ClientNote(idle, &work{KeyWatchers: 1001}), "watches 1,001 single keys"},
 		{ClientNote(idle, &work{LargeLists: 2, LargeListKeys: 105_200}), "lists 52,600 keys every 30 s"},
+		{ClientNote(&topResponse{Total: &work{}, MemoryBudgetBytes: 100}, &work{MemoryBytes: 9}), ""},
+		{ClientNote(&topResponse{Total: &work{}, MemoryBudgetBytes: 100}, &work{MemoryBytes: 10}), "holds 10 %"},
 		{GroupNote(idle, &work{LargeLists: 1, LargeListKeys: 10_001}), "is listed without a limit: 10,001 keys once"},
 		{KeyNote(busy, &work{Txns: 200, Gets: 900, WrittenBytes: 20}), ""},
 		{KeyNote(busy, &work{Txns: 210}), "gets 21 % of the writes"},
@@ -93,11 +95,13 @@ func TestText(t *testing.T) {
 	long := "/registry/leases/" + strings.Repeat("long/", 50) + "n17"
 	members := []*topResponse{
 		{
-			MemberName:      "m1",
-			Leader:          true,
-			Seconds:         60,
-			SingleKeyLeases: 4000,
+			MemberName:        "m1",
+			Leader:            true,
+			Seconds:           60,
+			SingleKeyLeases:   4000,
+			MemoryBudgetBytes: 190e6,
 			Total: &work{
+				MemoryBytes:  5e6,
 				Requests:     110_000,
 				Puts:         18_000,
 				Txns:         24_000,
@@ -110,7 +114,7 @@ func TestText(t *testing.T) {
 			Clients: []*work{
 				{Name: apiserver, Requests: 109_998, WrittenBytes: 72e6, ReadBytes: 126e6, CpuUs: 9e5, Slow: 3, Watchers: 112},
 				{Name: "backup@10.0.7.12", Requests: 2, ReadBytes: 177e6, CpuUs: 11e5, LargeLists: 2, LargeListKeys: 105_200},
-				{Name: "dns@10.0.7.13", Watchers: 4000, KeyWatchers: 4000},
+				{Name: "dns@10.0.7.13", Watchers: 4000, KeyWatchers: 4000, MemoryBytes: 5e6},
 			},
 			Groups: []*work{
 				{Name: "configmaps", Requests: 2, ReadBytes: 177e6, CpuUs: 11e5, LargeLists: 2, LargeListKeys: 105_200},

@@ -18,6 +18,7 @@ func Sum(members []*keelsonv1.TopResponse) *keelsonv1.TopResponse {
 	for _, m := range members {
 		sum.Seconds = max(sum.Seconds, m.Seconds)
 		sum.SingleKeyLeases = max(sum.SingleKeyLeases, m.SingleKeyLeases) // each member has all leases
+		sum.MemoryBudgetBytes += m.MemoryBudgetBytes
 	}
 	for _, m := range members {
 		scale := max(sum.Seconds, 1) / max(m.Seconds, 1)
@@ -72,6 +73,7 @@ func add(to, w *keelsonv1.Work, scale float64) {
 	to.Slow += w.Slow
 	to.LargeLists += w.LargeLists
 	to.LargeListKeys += w.LargeListKeys
+	to.MemoryBytes += w.MemoryBytes
 	to.Watchers += w.Watchers
 	to.KeyWatchers += w.KeyWatchers
 }

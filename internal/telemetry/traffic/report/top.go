@@ -93,7 +93,11 @@ func (t Top) headline(width int) string {
 			kinds = append(kinds, k.name+" "+t.rate(k.n))
 		}
 	}
-	return texttable.Wrap("", text, width) + texttable.Wrap("", strings.Join(kinds, ", "), width)
+	text = texttable.Wrap("", text, width) + texttable.Wrap("", strings.Join(kinds, ", "), width)
+	if budget := t.Sum.MemoryBudgetBytes; budget > 0 && all.MemoryBytes > 0 {
+		text += fmt.Sprintf("clients hold %s of their %s of memory\n", size(all.MemoryBytes), size(budget))
+	}
+	return text
 }
 
 // Table returns the first table of Text, without notes.
@@ -107,7 +111,7 @@ func (t Top) Table() (header []string, rows [][]string) {
 func (t Top) table(name string, all []*keelsonv1.Work) (header []string, rows [][]string) {
 	header = []string{"CPU", "REQ/S", "WRITTEN/S", "READ/S"}
 	if name == "CLIENT" {
-		header = append(header, "SLOW", "WATCHERS")
+		header = append(header, "MEMORY", "SLOW", "WATCHERS")
 	}
 	for _, w := range all[:min(len(all), t.Rows)] {
 		row := []string{
@@ -115,6 +119,7 @@ func (t Top) table(name string, all []*keelsonv1.Work) (header []string, rows []
 			t.rate(w.Requests),
 			t.byteRate(w.WrittenBytes),
 			t.byteRate(w.ReadBytes),
+			size(w.MemoryBytes),
 			count(w.Slow),
 			count(w.Watchers),
 		}
@@ -139,6 +144,13 @@ func (t Top) byteRate(n int64) string {
 		return "-"
 	}
 	return humanize.Bytes(uint64(float64(n) / max(t.Sum.Seconds, 1)))
+}
+
+func size(n int64) string {
+	if n <= 0 {
+		return "-"
+	}
+	return humanize.Bytes(uint64(n))
 }
 
 func count(n int64) string {
