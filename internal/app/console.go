@@ -48,6 +48,7 @@ func (n *Node) newConsole() *webConsole {
 	c.urls = n.cfg.Listen.Console.Strings()
 	if len(n.cfg.Listen.Console) > 0 {
 		cfg := console.Config{Write: n.cfg.ConsoleWrite, Host: c.host, Clock: n.out.Clock, Logger: n.out.Logger}
+		cfg.DecodeBytes = int(m.plan.decoding)
 		cfg.Guard = n.out.Metrics.Guard
 		if token := n.cfg.Cluster.Token; token != config.Default().Cluster.Token {
 			cfg.Name = token
@@ -76,6 +77,7 @@ func (n *Node) serveConsole() error {
 		front := httpserver.FrontConfig{
 			HTTP:        n.console.handler,
 			IdleTimeout: consoleIdle,
+			Memory:      n.member.Memory,
 			Clock:       n.out.Clock,
 			Logger:      n.out.Logger,
 		}

@@ -37,6 +37,8 @@ type memoryPlan struct {
 	unstored  int64 // entries that wait for the disk
 	sendQueue int64 // messages that wait for one stream to a peer
 	reading   int64 // messages from peers that have not arrived completely
+
+	decoding int64 // the console does not decode a Kubernetes object that could need more
 }
 
 // defaultMemoryLimit applies if the configuration has no limit, which is the case only in tests.
@@ -69,6 +71,8 @@ func planMemory(cfg *config.Config) memoryPlan {
 		unstored:  part(8, 128),
 		sendQueue: part(8, 64),
 		reading:   min(max(part(4, 1024), 8*message), 1<<30),
+
+		decoding: part(4, 256),
 	}
 	if strings.HasPrefix(cfg.Backup.URL, "s3:") {
 		p.uploadPart = max(part(64, 16), 5<<20) // S3 accepts no smaller parts

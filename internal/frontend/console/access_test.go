@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -14,7 +15,9 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc/peer"
 
+	"keelson/internal/base/memory"
 	"keelson/internal/testing/fakeclock"
 )
 
@@ -199,14 +202,25 @@ func TestFilesAreSmallAndLibrariesUnchanged(t *testing.T) {
 	}
 }
 
-func TestOneUserGetsHalfOfTheSlots(t *testing.T) {
+// TestRequestsAreCharged checks that a signed-in user's connection is charged to that user, that requests release
+// their memory, and that a stream is turned away if there is none.
+func TestRequestsAreCharged(t *testing.T) {
 	b := newBrowser()
-	for b.requests.take("ann") {
+	budget := memory.New(memory.Config{Total: largeRequestBytes, Clock: b.clock})
+	account := budget.Open("10.0.0.1", 1, nil)
+	defer account.Close()
+	charged := func(r *http.Request) {
+		ctx := peer.NewContext(r.Context(), &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)}})
+		*r = *r.WithContext(memory.NewContext(ctx, account))
 	}
-	for user, want := range map[string]int{"ann": 503, "root": 200} {
-		b.signIn(user, "right")
-		if b.post("logout", "{}").Code != want || b.requests.all != maxRequests/2 {
-			t.Errorf("%s does not get %d, or keeps a slot", user, want)
-		}
+	b.signIn("ann", "right")
+	if got := b.post("watch", "{}", charged).Code; got != http.StatusServiceUnavailable {
+		t.Errorf("a stream that does not fit gets status %d, want 503", got)
+	}
+	if got := b.post("logout", "{}", charged).Code; got != http.StatusOK {
+		t.Errorf("a small request gets status %d, want 200", got)
+	}
+	if got := budget.Stats().ByClient; len(got) != 1 || got["ann@10.0.0.1"] != 1 {
+		t.Errorf("after the requests, clients hold %v, want only the connection's byte for ann@10.0.0.1", got)
 	}
 }

@@ -18,6 +18,7 @@ import (
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/memory"
 )
 
 // routeKind determines what a request requires and how long it may take.
@@ -34,6 +35,7 @@ const (
 // route serves POST /api/NAME. A handler that returns nil, nil has written the response itself.
 type route struct {
 	kind  routeKind
+	bytes int // estimate of the memory that a request needs, without its body
 	serve func(ctx context.Context, x *call, body []byte) (any, error)
 }
 
@@ -47,16 +49,16 @@ func (c *Console) allRoutes() map[string]route {
 		"status":      newRoute(reads, statusOfMembers),
 		"backups":     newRoute(reads, backups),
 		"count":       newRoute(reads, countKeys),
-		"tree":        newRoute(reads, tree),
-		"key":         newRoute(reads, c.readKey),
-		"history":     newRoute(reads, c.history),
-		"watch":       newRoute(streams, c.watch),
-		"usage":       newRoute(readsLong, spaceUsage),
+		"tree":        newRoute(reads, tree).large(),
+		"key":         newRoute(reads, c.readKey).large(),
+		"history":     newRoute(reads, c.history).large(),
+		"watch":       newRoute(streams, c.watch).large(),
+		"usage":       newRoute(readsLong, spaceUsage).large(),
 		"load":        newRoute(reads, load),
-		"leases":      newRoute(reads, leases),
-		"users":       newRoute(reads, users),
-		"preview":     newRoute(reads, previewDelete),
-		"delete":      newRoute(writes, deleteKeys),
+		"leases":      newRoute(reads, leases).large(),
+		"users":       newRoute(reads, users).large(),
+		"preview":     newRoute(reads, previewDelete).large(),
+		"delete":      newRoute(writes, deleteKeys).large(),
 		"put":         newRoute(writes, put),
 		"compact":     newRoute(writes, compact),
 		"disarm":      newRoute(writes, disarm),
@@ -68,7 +70,7 @@ func (c *Console) allRoutes() map[string]route {
 func Paths() []string { return slices.Sorted(maps.Keys(new(Console).allRoutes())) }
 
 func newRoute[Request any](kind routeKind, handler func(context.Context, *call, Request) (any, error)) route {
-	return route{kind, func(ctx context.Context, x *call, body []byte) (any, error) {
+	return route{kind, smallRequestBytes, func(ctx context.Context, x *call, body []byte) (any, error) {
 		var q Request
 		if err := json.Unmarshal(body, &q); err != nil {
 			return nil, badRequest(err.Error())
@@ -89,6 +91,7 @@ type call struct {
 	// memberTimeout is how long askEach waits for the members.
 	memberTimeout time.Duration
 	guard         *lifecycle.Guard
+	memory        *memory.Reservation // held until the response has been sent
 }
 
 // guarded wraps a function that the request runs on another goroutine, so that a panic becomes an
@@ -111,19 +114,9 @@ func (c *Console) serveAPI(w http.ResponseWriter, r *http.Request, name string) 
 	w.Header().Set("Content-Type", "application/json")
 	x := &call{session: c.sessionOf(r), w: w, r: r, now: c.cfg.Clock.Now, memberTimeout: memberTimeout}
 	x.guard = c.cfg.Guard
-	// Requests without a session take no slot. They are small, and must not crowd out signed-in users.
-	if kind := c.routes[name].kind; x.session != nil && kind != public {
-		slots := c.requests
-		if kind == streams {
-			slots = c.streams
-		}
-		if !slots.take(x.User) {
-			const text = "The console is handling too many requests. Close some of its browser tabs."
-			x.finish(nil, &apiError{http.StatusServiceUnavailable, "unavailable", text})
-			return
-		}
-		defer slots.release(x.User)
-	}
+	x.identify()
+	x.memory = memory.Reserve(r.Context(), memory.Requests)
+	defer x.memory.Close()
 	x.finish(c.run(x, name))
 }
 
@@ -168,8 +161,11 @@ func (c *Console) run(x *call, name string) (any, error) {
 	case public:
 		bodyBytes = maxPublicBodyBytes
 	}
-	ctx, cancel := context.WithTimeout(x.r.Context(), timeout)
+	ctx, cancel := context.WithTimeout(memory.WithRequest(x.r.Context(), x.memory), timeout)
 	defer cancel()
+	if err := x.reserve(ctx, rt, bodyBytes); err != nil {
+		return nil, err
+	}
 	body, err := readBody(x, bodyBytes)
 	if err != nil {
 		return nil, badRequest(err.Error())

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"net/url"
 	"strings"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -57,6 +56,9 @@ type Config struct {
 	CodeUsed func()
 	Clock    clock.Clock
 	Logger   *zap.Logger
+	// DecodeBytes limits the memory for decoding one Kubernetes object. An object that could need more is shown
+	// undecoded. 0 selects the limit of package kubetypes, about 200 MB.
+	DecodeBytes int
 	// Guard recovers from panics in request handlers and in the goroutines that they start. It may be nil.
 	Guard *lifecycle.Guard
 }
@@ -65,8 +67,6 @@ type Config struct {
 const guardTask = "console"
 
 const (
-	maxRequests = 32
-	maxStreams  = 64
 	// memberTimeout is how long a page waits for one member.
 	memberTimeout = time.Second
 	// requestTimeout limits an ordinary request, and longTimeout a request that scans all keys.
@@ -76,23 +76,17 @@ const (
 
 // Console serves the pages and their requests.
 type Console struct {
-	cfg               Config
-	files             *files
-	routes            map[string]route
-	sessions          *sessions
-	failures          failures
-	known             lastKnown
-	requests, streams *slots
-	// decoding serializes the decoding of values, because a malicious value can take 200 MB to decode.
-	decoding sync.Mutex
+	cfg      Config
+	files    *files
+	routes   map[string]route
+	sessions *sessions
+	failures failures
+	known    lastKnown
 }
 
 // New returns a Console.
 func New(cfg Config) *Console {
-	c := &Console{
-		cfg: cfg, files: loadFiles(), sessions: newSessions(cfg.Clock),
-		requests: newSlots(maxRequests), streams: newSlots(maxStreams),
-	}
+	c := &Console{cfg: cfg, files: loadFiles(), sessions: newSessions(cfg.Clock)}
 	c.routes = c.allRoutes()
 	return c
 }

@@ -11,7 +11,7 @@
 // The pages are ES modules in web/ and need no build step; each file in web/pages/ is one page. See
 // docs/operate/console.md for usage and the access rules.
 //
-// A Console allows 256 sessions, 32 concurrent requests and 64 event streams, and returns at most 200
-// tree rows per response. One user may hold half of the requests and streams. Requests over the limit
-// are rejected, and the page retries them. All goroutines end with the request that started them.
+// A Console allows 256 sessions, and returns at most 200 tree rows per response. Inside a member, each
+// request reserves memory in the account of its connection (memory.go), and waits if there is none. All
+// goroutines end with the request that started them.
 package console

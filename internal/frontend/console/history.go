@@ -83,7 +83,12 @@ func (c *Console) history(ctx context.Context, x *call, q historyRequest) (any, 
 				v.Name = "Created"
 			}
 			if newer.GetVersion() > 1 && read <= historyBytes {
+				reserved := c.decodeBytes(kv) + valueFactor*len(newer.Value)
+				if err := x.grow(ctx, reserved); err != nil {
+					return nil, err
+				}
 				a.Versions[i-1].Name, a.Versions[i-1].Setting = c.nameChange(kv, newer)
+				x.memory.Add(-reserved)
 			}
 		}
 		a.Versions = append(a.Versions, v)
@@ -123,9 +128,8 @@ func (c *Console) nameChange(older, newer *mvccpb.KeyValue) (name string, settin
 	if bytes.Equal(older.Value, newer.Value) {
 		return "Rewritten with the same value", false
 	}
-	c.decoding.Lock()
-	defer c.decoding.Unlock()
-	a, b := decode(older, valueOptions{}), decode(newer, valueOptions{})
+	o := valueOptions{maxValues: c.maxValues()}
+	a, b := decode(older, o), decode(newer, o)
 	switch {
 	case a.SecretHidden || b.SecretHidden:
 		return "Changed", true

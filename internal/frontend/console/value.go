@@ -30,6 +30,8 @@ type valueOptions struct {
 	Format  string // yaml, json, text or hex; anything else selects the best format for the value
 	Managed bool   // show the managedFields of Kubernetes
 	Secret  bool   // show the data of a Secret
+
+	maxValues int // see kubetypes.Options
 }
 
 // shownValue is a value formatted for display on a page.
@@ -50,7 +52,9 @@ type shownValue struct {
 
 // decode detects the type of a value. It does not set Text or Format.
 func decode(kv *mvccpb.KeyValue, o valueOptions) (v shownValue) {
-	object, err := kubetypes.Decode(kv.Value, kubetypes.Options{ManagedFields: o.Managed, SecretData: o.Secret})
+	object, err := kubetypes.Decode(kv.Value, kubetypes.Options{
+		ManagedFields: o.Managed, SecretData: o.Secret, MaxValues: o.maxValues,
+	})
 	if err == nil {
 		v.document, err = asJSON(object.Fields)
 	}
@@ -189,11 +193,17 @@ func (c *Console) readKey(ctx context.Context, x *call, q keyRequest) (any, erro
 	if kv.Lease != 0 {
 		a.Lease = leaseID(kv.Lease)
 	}
-	if !q.NoValue {
-		c.decoding.Lock()
-		defer c.decoding.Unlock()
-		a.shownValue, err = show(kv, q.valueOptions)
+	if q.NoValue {
+		return a, nil
 	}
+	reserved := c.decodeBytes(kv)
+	if err := x.grow(ctx, reserved); err != nil {
+		return nil, err
+	}
+	q.maxValues = c.maxValues()
+	a.shownValue, err = show(kv, q.valueOptions)
+	a.document, a.object = nil, nil
+	x.memory.Add(2*len(a.Text) - reserved) // only the text and its encoding remain while the browser reads
 	return a, err
 }
 

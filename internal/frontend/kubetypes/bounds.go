@@ -7,8 +7,14 @@ import (
 )
 
 const (
+	// MaxValues is the most values that an object may have, counting every field and list element.
+	MaxValues = 100_000
+	// BytesPerValue is about how much memory the YAML library holds for each value until the document ends.
+	BytesPerValue = 2 << 10
+)
+
+const (
 	maxBytes     = 4 << 20 // the API server takes requests of up to 3 MiB
-	maxValues    = 100_000 // the YAML library holds about 2 kB per value until the document ends
 	maxDepth     = 200
 	maxNameBytes = 2048 // sorting names for YAML copies both names in each comparison
 	maxYAMLBytes = 16 << 20
@@ -20,14 +26,14 @@ var (
 )
 
 // decoder holds the counters for one call to Decode.
-type decoder struct{ values, unknownFields int }
+type decoder struct{ maxValues, values, unknownFields int }
 
 // count records one value at the given depth. It fails if there are too many values or levels.
 func (d *decoder) count(depth int) error {
 	d.values++
 	switch {
-	case d.values > maxValues:
-		return fmt.Errorf("%w: more than %d values", errTooLarge, maxValues)
+	case d.values > d.maxValues:
+		return fmt.Errorf("%w: more than %d values", errTooLarge, d.maxValues)
 	case depth > maxDepth:
 		return fmt.Errorf("%w: more than %d levels", errTooLarge, maxDepth)
 	}

@@ -119,7 +119,7 @@ func TestErrors(t *testing.T) {
 		{cborPrefix + strings.Repeat("\x81", 1000), "levels"},
 		{custom(nested(1000, "")), "levels"},
 		{envelope("apiextensions.k8s.io/v1", "CustomResourceDefinition", bytesField(2, bytesField(7, bytesField(4, bytesField(1, negations))))), "levels"},
-		{envelope("v1", "Pod", bytesField(2, strings.Repeat(bytesField(2, ""), maxValues/2))), "values"},
+		{envelope("v1", "Pod", bytesField(2, strings.Repeat(bytesField(2, ""), MaxValues/2))), "values"},
 		{custom(`{"` + strings.Repeat("n", maxNameBytes+1) + `":1}`), "a name"},
 		{protobufPrefix + strings.Repeat("x", maxBytes+1), "4 MiB"},
 		{custom(nested(190, `"`+strings.Repeat(`a\n`, 50_000)+`"`)), "16 MiB"},

@@ -2,6 +2,7 @@ package kubetypes
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -15,6 +16,8 @@ type Options struct {
 	// SecretData keeps the data of a Secret. Otherwise each value, and each annotation that is known to
 	// repeat the data, is replaced with a placeholder that gives its size.
 	SecretData bool
+	// MaxValues, if not 0, replaces the constant of the same name.
+	MaxValues int
 }
 
 // Object is a Kubernetes object. Its strings are valid UTF-8, but may contain control characters.
@@ -56,7 +59,7 @@ func Decode(value []byte, o Options) (*Object, error) {
 		return nil, &EncryptedError{Provider: string(m[1])}
 	}
 	var (
-		d      decoder
+		d      = decoder{maxValues: cmp.Or(o.MaxValues, MaxValues)}
 		object Object
 		tree   any
 		err    error

@@ -36,7 +36,7 @@ func (m message) last(n protowire.Number) encoded {
 func split(b []byte) (message, error) {
 	m := message{}
 	for fields := 0; len(b) > 0; fields++ {
-		if fields > maxValues {
+		if fields > MaxValues {
 			return nil, errTooLarge
 		}
 		number, wireType, n := protowire.ConsumeTag(b)
