@@ -84,7 +84,7 @@ func (n *Node) buildGRPC() {
 		deps.Tracer = tracer{n.tracing}
 	}
 	n.grpc = grpcserver.New(c)
-	rpc.Register(n.grpc, deps, n.health.Server)
+	n.services = rpc.Register(n.grpc, deps, n.health.Server)
 	s.Health.OnConditionChange(n.followCondition())
 }
 

@@ -1,8 +1,6 @@
 package app
 
 import (
-	"go.uber.org/zap"
-
 	"keelson/internal/frontend/httpserver"
 	"keelson/internal/frontend/jsongateway"
 	"keelson/internal/frontend/rpc"
@@ -14,7 +12,9 @@ func (n *Node) openGateway() (err error) {
 		return nil
 	}
 	n.gateway, err = jsongateway.New(jsongateway.Config{
-		Serve:           n.grpc.Serve,
+		Services:        n.services,
+		Status:          rpc.Status,
+		Identify:        n.member.Server.Callers().Identity,
 		MaxMessageBytes: rpc.MaxMessageBytes(int(n.cfg.Limits.MaxRequestBytes)),
 		Clock:           n.out.Clock,
 		Logger:          n.out.Logger,
@@ -33,12 +33,9 @@ func (n *Node) withGateway(pages httpserver.Config) httpserver.Config {
 	return pages
 }
 
-// closeGateway is called after the gRPC server has stopped.
-func (n *Node) closeGateway(lg *zap.Logger) {
-	if n.gateway == nil {
-		return
-	}
-	if err := n.gateway.Close(); err != nil {
-		lg.Debug("closing the gateway", zap.Error(err))
+// closeGateway is called after the client connections have been closed.
+func (n *Node) closeGateway() {
+	if n.gateway != nil {
+		n.gateway.Close()
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/frontend/httpserver"
 	"keelson/internal/frontend/jsongateway"
+	"keelson/internal/frontend/rpc"
 	"keelson/internal/telemetry/observability"
 )
 
@@ -35,6 +36,7 @@ type Node struct {
 	otherHTTP2 atomic.Pointer[http.Handler]
 	health     *grpcHealth
 	console    *webConsole
+	services   *rpc.Local             // the services of the gRPC server, for calls in process
 	gateway    *jsongateway.Gateway   // nil if disabled
 	tracing    *observability.Tracing // nil if disabled
 
@@ -316,6 +318,7 @@ func (n *Node) front(
 	n.fronts = append(n.fronts, httpserver.Serve(conns.Limit(b.Listener), httpserver.FrontConfig{
 		HTTP: pages, GRPC: serve, AllHTTP2: true, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,
 		MaxConcurrentStreams: int(n.cfg.Limits.MaxConcurrentStreams), RejectGRPC: n.member.Server.Health.Withdrawn,
+		Memory: n.member.Memory, Account: activity{n.member}.accounts(),
 	}))
 }
 
@@ -372,7 +375,7 @@ func (n *Node) close() {
 	n.console.host.Calls.Close()
 	n.stopGRPC()
 	shutdown(n.fronts, lg)
-	n.closeGateway(lg)
+	n.closeGateway()
 	n.closeTracing(lg)
 	if err := n.member.Stop(); err != nil {
 		lg.Error("failed to close files", zap.Error(err))

@@ -32,6 +32,7 @@ func (n *Node) serveProbesOnly() (stop func()) {
 	for _, b := range n.clients {
 		fronts = append(fronts, httpserver.Serve(conns.Limit(borrow(b.Listener)), httpserver.FrontConfig{
 			HTTP: handler, GRPC: closeEach, Secure: n.tls.forClients(b), Clock: n.out.Clock, Logger: n.out.Logger,
+			Memory: n.member.Memory,
 		}))
 	}
 	return func() { shutdown(fronts, n.out.Logger) }

@@ -14,7 +14,6 @@ import (
 	"keelson/internal/base/clock"
 	"keelson/internal/base/memory"
 	"keelson/internal/frontend/grpcserver"
-	"keelson/internal/telemetry/traffic"
 )
 
 // These are estimates of what a connection costs.
@@ -76,10 +75,9 @@ func (f *Front) openAccount(nc net.Conn) (net.Conn, *accounted) {
 	c.socket.clock = c.clock
 	c.socket.abort = func() { _ = c.Close() } // the server that owns the connection will notice
 	c.mu.inHeaders = true
-	host := traffic.ClientName("", &peer.Peer{Addr: nc.RemoteAddr()})
 	c.mu.Lock() // the budget may call Evict at once
 	defer c.mu.Unlock()
-	c.account = f.cfg.Memory.Open(host, acceptedBytes, c)
+	c.account = f.cfg.Memory.Open(memory.Host(nc.RemoteAddr()), acceptedBytes, c)
 	return c, c
 }
 

@@ -2,36 +2,38 @@ package jsongateway
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"math"
-	"net"
 	"net/http"
 	"sync"
 
 	"github.com/gorilla/websocket"
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/experimental"
-	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/encoding/protojson"
 
-	"keelson/internal/base/bufpool"
 	"keelson/internal/base/clock"
 	"keelson/internal/server/caller"
 )
 
-// Config is the configuration of a Gateway.
+// Services calls gRPC methods in process. It is implemented by *rpc.Local, which documents the methods.
+type Services interface {
+	Invoke(ctx context.Context, method string, request []byte) (_ caller.Response, trailer metadata.MD, _ error)
+	Stream(ctx context.Context, method string, request []byte, send func(caller.Response) error) error
+	Open(ctx context.Context, method string, abort func()) (caller.Stream, error)
+}
+
+// Config is the configuration of a Gateway. All fields are required.
 type Config struct {
-	// Serve serves gRPC connections until the listener is closed, like (*grpc.Server).Serve. Stop
-	// that server before Close.
-	Serve func(net.Listener) error
+	Services Services
+	// Status converts an error from reading a response to a gRPC status.
+	Status func(error) error
+	// Identify returns the name under which a client's memory is counted. It returns false if the client has yet to
+	// prove who it is.
+	Identify func(caller.Client) (name string, ok bool)
 	// MaxMessageBytes is the server's limit for a gRPC message.
 	MaxMessageBytes int
-	Clock           clock.Clock // nil means the system clock
+	Clock           clock.Clock
 	Logger          *zap.Logger
 }
 
@@ -39,97 +41,83 @@ type Config struct {
 // character may be escaped as the six bytes \u00xx.
 const escapedBytes = 8
 
-// Gateway serves HTTP/JSON below /v3/ and /keelson/.
+// These options are etcd's JSON mapping. It uses the field names from the .proto files, omits zero values and
+// ignores unknown fields.
+var (
+	marshalOptions   = protojson.MarshalOptions{UseProtoNames: true}
+	unmarshalOptions = protojson.UnmarshalOptions{DiscardUnknown: true}
+	marshaler        = &runtime.JSONPb{MarshalOptions: marshalOptions, UnmarshalOptions: unmarshalOptions}
+)
+
+// Gateway serves HTTP/JSON below /v3/ and /keelson/. The context of each request must describe its connection, as
+// the contexts from packages httpserver and grpcserver do; see rpc.Local.
 type Gateway struct {
-	mux          *runtime.ServeMux
-	link         *link
-	clients      clients
-	budget       *budget
-	messageLimit int
-	lg           *zap.Logger
+	cfg    Config
+	routes map[string]*route // by path
+	// mux has the same routes. It serves whatever is not a plain POST to one of them, and formats errors.
+	mux         *runtime.ServeMux
+	objectLimit int // the longest JSON object in a request
+	slots       slots
 
 	ctx     context.Context // ends with Close
 	stop    context.CancelFunc
-	serving sync.WaitGroup // the accepting goroutine and WebSockets
+	serving sync.WaitGroup // the requests
 
 	mu struct {
 		sync.Mutex
-		closing bool // no more goroutines may be added to the serving group
+		closing bool // no more requests may be added to the serving group
 	}
 }
 
-// New returns a Gateway. Call Close to stop its goroutines.
+// New returns a Gateway.
 func New(c Config) (*Gateway, error) {
-	if c.Clock == nil {
-		c.Clock = clock.Real{}
+	routes, err := newRoutes()
+	if err != nil {
+		return nil, fmt.Errorf("gateway: %w", err)
 	}
-	g := &Gateway{link: newLink(), messageLimit: escapedBytes * c.MaxMessageBytes, lg: c.Logger}
-	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, newMarshaler(g.messageLimit)))
-	g.ctx, g.stop = context.WithCancel(context.Background())
-	g.clients.dial, g.budget = g.dial, newBudget(c.Clock, g.messageLimit)
-	g.clients.clock, g.clients.responseBytes = c.Clock, g.budget.perClient
-	g.clients.mu.active, g.clients.mu.byPeer = map[*connection]struct{}{}, map[*peer.Peer]*connection{}
-	if err := errors.Join(
-		gw.RegisterKVHandlerClient(g.ctx, g.mux, pb.NewKVClient(calls{})),
-		gw.RegisterWatchHandlerClient(g.ctx, g.mux, pb.NewWatchClient(calls{})),
-		gw.RegisterLeaseHandlerClient(g.ctx, g.mux, pb.NewLeaseClient(calls{})),
-		gw.RegisterClusterHandlerClient(g.ctx, g.mux, pb.NewClusterClient(calls{})),
-		gw.RegisterMaintenanceHandlerClient(g.ctx, g.mux, pb.NewMaintenanceClient(calls{})),
-		gw.RegisterAuthHandlerClient(g.ctx, g.mux, pb.NewAuthClient(calls{})),
-		registerRecipes(g.mux, calls{}),
-		registerOperations(g.mux, calls{}),
-	); err != nil {
-		return nil, fmt.Errorf("gateway: registering: %w", err)
-	}
-	g.serving.Go(func() {
-		if err := c.Serve(g.link); err != nil && !errors.Is(err, net.ErrClosed) {
-			g.lg.Warn("the gateway cannot reach the gRPC server", zap.Error(err))
+	g := &Gateway{cfg: c, routes: routes, objectLimit: escapedBytes * c.MaxMessageBytes, slots: newSlots()}
+	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler))
+	for path, t := range routes {
+		serve := func(w http.ResponseWriter, r *http.Request, _ map[string]string) { g.serve(t, w, r) }
+		if err := g.mux.HandlePath(http.MethodPost, path, serve); err != nil {
+			return nil, fmt.Errorf("gateway: registering %s: %w", path, err)
 		}
-	})
+	}
+	g.ctx, g.stop = context.WithCancel(context.Background())
 	return g, nil
-}
-
-// dial opens a connection for one client.
-func (g *Gateway) dial() (*grpc.ClientConn, error) {
-	const bufferBytes = 4 << 10 // large messages bypass these buffers
-	return grpc.NewClient(
-		"passthrough:///gateway",
-		grpc.WithContextDialer(g.link.dial),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // the connection never leaves the process
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
-		grpc.WithDisableServiceConfig(),
-		grpc.WithStaticStreamWindowSize(caller.AnnouncedFrom), // a stream reads only a little ahead
-		grpc.WithStaticConnWindowSize(1<<20),
-		experimental.WithBufferPool(bufpool.Pool),
-		grpc.WithReadBufferSize(bufferBytes),
-		grpc.WithWriteBufferSize(bufferBytes),
-	)
 }
 
 // ServeHTTP implements http.Handler.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	one, err := g.clients.take(r.Context())
-	if err != nil {
-		g.lg.Debug("a JSON request cannot be served", zap.Error(err))
+	if !g.begin() {
 		http.Error(w, "etcdserver: server stopped", http.StatusServiceUnavailable)
 		return
 	}
-	defer g.clients.give(one)
-	b := &body{
-		ReadCloser: r.Body, ctx: r.Context(), length: r.ContentLength,
-		from: one, budget: g.budget, disconnect: disconnectHTTP(w),
-	}
-	defer b.end()
+	defer g.serving.Done()
 	if websocket.IsWebSocketUpgrade(r) {
-		g.serveSocket(w, r, b)
+		g.serveSocket(w, r)
 		return
 	}
-	r = r.WithContext(context.WithValue(r.Context(), bodyKey{}, b))
-	r.Body = b
-	g.mux.ServeHTTP(&writer{w, b}, r)
+	g.dispatch(w, r)
 }
 
-// begin registers a WebSocket, whose handler must then call serving.Done. It returns false after Close.
+// dispatch finds the route of a request and serves it.
+func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request) {
+	overridden := r.Header.Get("X-Http-Method-Override") != ""
+	if t := g.routes[r.URL.Path]; t != nil && r.Method == http.MethodPost && !overridden {
+		g.serve(t, w, r)
+		return
+	}
+	if overridden { // the mux may read the body as a form
+		form, ctx := g.newForm(r)
+		defer form.held.close()
+		r = r.WithContext(ctx)
+		r.Body = form
+	}
+	g.mux.ServeHTTP(w, r)
+}
+
+// begin registers a request, whose handler must then call serving.Done. It returns false after Close.
 func (g *Gateway) begin() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -139,17 +127,12 @@ func (g *Gateway) begin() bool {
 	return !g.mu.closing
 }
 
-// Close cancels all WebSockets and calls, and waits for the Gateway's goroutines. Stop the gRPC server
-// first. Later requests fail. Close may be called more than once.
-func (g *Gateway) Close() (err error) {
+// Close closes all WebSockets and waits until no request uses the services. Close the HTTP connections first, because
+// that is what ends the other requests. Later requests fail. Close may be called more than once.
+func (g *Gateway) Close() {
 	g.mu.Lock()
-	first := !g.mu.closing
 	g.mu.closing = true
 	g.mu.Unlock()
-	if first {
-		g.stop()
-		err = errors.Join(g.clients.close(), g.link.Close())
-	}
+	g.stop()
 	g.serving.Wait()
-	return err
 }

@@ -1,13 +1,23 @@
 package jsongateway
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/gorilla/websocket"
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"keelson/internal/server/caller"
 )
 
 func post(t *testing.T, url, body string, headers ...string) (*http.Response, string) {
@@ -106,6 +116,82 @@ func TestMetadata(t *testing.T) {
 	}
 }
 
+// TestCertificateIsIgnored checks that every call is marked as the gateway's. In etcd that depends on the Accept header.
+func TestCertificateIsIgnored(t *testing.T) {
+	f, _, url := newTestGateway(t)
+	post(t, url+"/v3/kv/range", "{}") // Go's client sends no Accept header
+	if md := <-f.metadata; len(md[caller.MetaGateway]) == 0 {
+		t.Errorf("metadata = %v, want the key %s", md, caller.MetaGateway)
+	}
+}
+
+// TestSameAsGeneratedGateway compares whole responses with those of the code that etcd runs.
+func TestSameAsGeneratedGateway(t *testing.T) {
+	_, conn := dialFake(t)
+	generated := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler))
+	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
+		gw.RegisterKVHandler, gw.RegisterLeaseHandler, gw.RegisterWatchHandler,
+		gw.RegisterClusterHandler, gw.RegisterMaintenanceHandler, gw.RegisterAuthHandler,
+	} {
+		if err := register(t.Context(), generated, conn); err != nil {
+			t.Fatal(err)
+		}
+	}
+	g := newGateway(t, remoteServices{conn}, testMessageBytes)
+	compare := func(method, path, body, header string) {
+		t.Helper()
+		for _, length := range []int64{int64(len(body)), -1} {
+			var responses [2]string
+			for i, h := range []http.Handler{g, generated} {
+				w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
+				r.ContentLength = length
+				for line := range strings.Lines(header) {
+					name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
+					r.Header.Set(name, value)
+				}
+				h.ServeHTTP(w, r)
+				resp := w.Result()
+				slices.Sort(resp.Header["Trailer"])
+				responses[i] = fmt.Sprintln(w.Code, resp.Header, strings.ReplaceAll(w.Body.String(), ", ", ","), resp.Trailer)
+			}
+			if responses[0] != responses[1] {
+				t.Errorf("%s %s %.80q with %q:\n got %s want %s", method, path, body, header, responses[0], responses[1])
+			}
+		}
+	}
+	for _, header := range []string{
+		"", "TE: trailers", "Grpc-Timeout: x", "Authorization: \xe4", "Grpc-Metadata-A-Bin: ?",
+		"X-HTTP-Method-Override: PUT\nContent-Type: application/x-www-form-urlencoded",
+		"X-HTTP-Method-Override: POST\nContent-Type: application/x-www-form-urlencoded",
+	} {
+		for _, body := range []string{
+			"", " ", "{}", "null", "[]", "{", `{"key":"YWI="} rest`, `{"key":"ZGVuaWVk"}`, `{"key":"dHJhaWxlcg=="}`,
+			`{"key":1}`, `{"other":1}`, `{"limit":1,"limit":2}`, `{"key":"` + strings.Repeat("YWFh", 2000) + `"}`,
+		} {
+			compare("POST", "/v3/kv/range", body, header)
+		}
+	}
+	for _, body := range []string{
+		"", `{"ID":1}`, `{"ID":-1}`, `{"ID":1} {"ID":"2"}`, `{"ID":1}{"ID":-1}`, `{"ID":1} x {"ID":2}`, "x",
+		`{"x":"` + strings.Repeat("x", 3*smallBytes) + `"}{"ID":2}{"ID":3}`,
+	} {
+		compare("POST", "/v3/lease/keepalive", body, "")
+	}
+	paths := []string{"/v3/kv/range/", "/v3/kv", "/v3/kv/rangestream", "/v3/kv/lease/revoke"}
+	for path := range g.routes {
+		if !regexp.MustCompile("^/keelson/|^/v3/(lock|election|watch)").MatchString(path) {
+			paths = append(paths, path)
+		}
+	}
+	if want := 4 + 43; len(paths) != want {
+		t.Errorf("got %d paths to compare, want %d", len(paths), want)
+	}
+	for _, path := range paths {
+		compare("POST", path, "{}", "")
+		compare("GET", path, "", "")
+	}
+}
+
 // TestRecipeFiles checks that the descriptors match the encoding that package wire produces.
 func TestRecipeFiles(t *testing.T) {
 	for _, file := range []func() (protoreflect.FileDescriptor, error){lockFile, electionFile} {
@@ -124,21 +210,11 @@ func TestRecipeFiles(t *testing.T) {
 	}
 }
 
-func TestCloseEndsStreams(t *testing.T) {
-	f, g, url := newTestGateway(t)
-	resp, err := http.Post(url+"/v3/watch", "application/json", strings.NewReader(`{"create_request":{"watch_id":3}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
+func TestCloseEndsSockets(t *testing.T) {
+	_, g, url := newTestGateway(t)
 	c, _ := openSocket(t, url, "/v3/kv/range", nil) // this client never sends anything
-	if err := g.Close(); err != nil {
-		t.Error(err)
-	}
-	if body, err := io.ReadAll(resp.Body); err != nil || !strings.Contains(string(body), `"error"`) {
-		t.Errorf("the stream ended with %q, %v; want a line with an error", body, err)
-	}
-	<-f.ended
+	g.Close()
+	var err error
 	for err == nil { // a response may arrive before the end
 		_, _, err = c.ReadMessage()
 	}

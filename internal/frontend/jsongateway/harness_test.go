@@ -3,6 +3,7 @@ package jsongateway
 import (
 	"context"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -13,16 +14,22 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base/clock"
+	"keelson/internal/server/caller"
 )
 
 // fakeMember implements the gRPC methods that the tests call.
 type fakeMember struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
+	pb.UnimplementedLeaseServer
 	keelsonv1.UnimplementedOperationsServer
 	metadata chan metadata.MD // receives the metadata of each Range call
 	ended    chan error       // why each Watch ended
@@ -38,7 +45,28 @@ func (f *fakeMember) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRe
 	if string(r.Key) == "denied" {
 		return nil, status.Error(codes.Unauthenticated, "etcdserver: invalid auth token")
 	}
+	if string(r.Key) == "trailer" {
+		grpc.SetTrailer(ctx, metadata.Pairs("note", "n"))
+	}
 	return &pb.RangeResponse{Count: int64(len(r.Key))}, nil
+}
+
+// LeaseKeepAlive renews each lease, and fails for a negative ID.
+func (*fakeMember) LeaseKeepAlive(s pb.Lease_LeaseKeepAliveServer) error {
+	for {
+		r, err := s.Recv()
+		switch {
+		case err == io.EOF:
+			return nil
+		case err != nil:
+			return err
+		case r.ID < 0:
+			return status.Error(codes.Unavailable, "no <leader>")
+		}
+		if err := s.Send(&pb.LeaseKeepAliveResponse{ID: r.ID, TTL: 5}); err != nil {
+			return err
+		}
+	}
 }
 
 // EncryptionStatus serves callers with a token.
@@ -87,27 +115,112 @@ func (f *fakeMember) Watch(s pb.Watch_WatchServer) error {
 
 const testMessageBytes = 4096
 
-// newTestGateway serves a gateway over HTTP.
-func newTestGateway(t testing.TB, options ...grpc.ServerOption) (f *fakeMember, g *Gateway, url string) {
+// dialFake serves a fake member over gRPC.
+func dialFake(t testing.TB) (*fakeMember, *grpc.ClientConn) {
 	t.Helper()
-	f = &fakeMember{metadata: make(chan metadata.MD, 1), ended: make(chan error, 16)}
-	s := grpc.NewServer(append(options, grpc.MaxRecvMsgSize(testMessageBytes))...)
+	f := &fakeMember{metadata: make(chan metadata.MD, 1), ended: make(chan error, 16)}
+	s := grpc.NewServer(grpc.MaxRecvMsgSize(testMessageBytes))
 	pb.RegisterKVServer(s, f)
 	pb.RegisterWatchServer(s, f)
+	pb.RegisterLeaseServer(s, f)
 	keelsonv1.RegisterOperationsServer(s, f)
-	g, err := New(Config{Serve: s.Serve, MaxMessageBytes: testMessageBytes, Logger: zap.NewNop()})
+	l := bufconn.Listen(1 << 16)
+	go s.Serve(l)
+	conn, err := grpc.NewClient("passthrough:///member", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() {
+		conn.Close()
+		s.Stop()
+	})
+	return f, conn
+}
+
+func newGateway(t testing.TB, s Services, messageBytes int) *Gateway {
+	t.Helper()
+	g, err := New(Config{
+		Services:        s,
+		Status:          func(err error) error { return status.Convert(err).Err() },
+		Identify:        func(c caller.Client) (string, bool) { return c.Metadata("authorization") },
+		MaxMessageBytes: messageBytes,
+		Clock:           clock.Real{},
+		Logger:          zap.NewNop(),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return g
+}
+
+// newTestGateway serves a gateway over HTTP.
+func newTestGateway(t testing.TB) (f *fakeMember, g *Gateway, url string) {
+	t.Helper()
+	f, conn := dialFake(t)
+	g = newGateway(t, remoteServices{conn}, testMessageBytes)
 	web := httptest.NewServer(g)
 	t.Cleanup(func() {
-		s.Stop()
-		if err := g.Close(); err != nil {
-			t.Error(err)
-		}
+		web.CloseClientConnections()
+		g.Close()
 		web.Close()
 	})
 	return f, g, web.URL
+}
+
+// remoteServices implements Services with a gRPC client. An Empty message keeps any encoding as unknown fields.
+type remoteServices struct{ conn *grpc.ClientConn }
+
+func raw(encoded []byte) *emptypb.Empty {
+	m := new(emptypb.Empty)
+	m.ProtoReflect().SetUnknown(encoded)
+	return m
+}
+
+func outgoing(ctx context.Context) context.Context {
+	md, _ := metadata.FromIncomingContext(ctx)
+	return metadata.NewOutgoingContext(ctx, md)
+}
+
+func (s remoteServices) Invoke(ctx context.Context, method string, req []byte) (caller.Response, metadata.MD, error) {
+	var resp emptypb.Empty
+	var trailer metadata.MD
+	err := s.conn.Invoke(outgoing(ctx), method, raw(req), &resp, grpc.Trailer(&trailer))
+	trailer.Delete("content-type")
+	return caller.Response{Bytes: resp.ProtoReflect().GetUnknown()}, trailer, err
+}
+
+func (s remoteServices) Stream(ctx context.Context, method string, req []byte, send func(caller.Response) error) error {
+	stream, err := s.Open(ctx, method, nil)
+	if err == nil {
+		err = stream.Send(req)
+		stream.CloseSend(nil)
+	}
+	for err == nil {
+		var r caller.Response
+		if r, err = stream.Recv(); err == nil {
+			err = send(r)
+		}
+	}
+	return err
+}
+
+func (s remoteServices) Open(ctx context.Context, method string, _ func()) (caller.Stream, error) {
+	stream, err := s.conn.NewStream(outgoing(ctx), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
+	return remoteStream{stream}, err
+}
+
+type remoteStream struct{ stream grpc.ClientStream }
+
+func (s remoteStream) Send(request []byte) error { return s.stream.SendMsg(raw(request)) }
+func (s remoteStream) CloseSend(error)           { s.stream.CloseSend() }
+func (remoteStream) Ready() bool                 { return false }
+func (remoteStream) Close()                      {}
+
+func (s remoteStream) Recv() (caller.Response, error) {
+	var m emptypb.Empty
+	err := s.stream.RecvMsg(&m)
+	return caller.Response{Bytes: m.ProtoReflect().GetUnknown()}, err
 }
 
 // openSocket opens a WebSocket.

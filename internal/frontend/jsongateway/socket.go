@@ -5,14 +5,21 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/gorilla/websocket"
 	"go.uber.org/zap"
 
-	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
+)
+
+const (
+	// socketBytes is the cost of a WebSocket in addition to its connection and its call.
+	socketBytes = 16 << 10
+	// closeTimeout is how long the client may take to read the close frame.
+	closeTimeout = 30 * time.Second
 )
 
 // upgrader accepts all origins: package httpserver has checked them.
@@ -20,28 +27,25 @@ var upgrader = websocket.Upgrader{CheckOrigin: func(*http.Request) bool { return
 
 // serveSocket serves a WebSocket. The client's messages form the body of a single POST request, and
 // each line of the response is sent as one message.
-func (g *Gateway) serveSocket(w http.ResponseWriter, r *http.Request, b *body) {
-	if !g.begin() {
-		http.Error(w, "etcdserver: server stopped", http.StatusServiceUnavailable)
-		return
-	}
-	defer g.serving.Done()
+func (g *Gateway) serveSocket(w http.ResponseWriter, r *http.Request) {
 	var accepted http.Header
 	if strings.HasPrefix(r.Header.Get("Sec-WebSocket-Protocol"), "Bearer") {
 		accepted = http.Header{"Sec-Websocket-Protocol": {"Bearer"}}
 	}
 	conn, err := upgrader.Upgrade(w, r, accepted)
 	if err != nil { // Upgrade has already sent an error response
-		g.lg.Warn("error upgrading websocket", zap.Error(err))
+		g.cfg.Logger.Warn("error upgrading websocket", zap.Error(err))
 		return
 	}
-	conn.SetReadLimit(int64(g.messageLimit))
-	s := &socket{Conn: conn, clock: g.clients.clock, body: b, header: http.Header{}}
-	ctx, cancel := context.WithCancel(context.WithValue(g.ctx, bodyKey{}, b))
+	account := memory.FromContext(r.Context())
+	account.Add(memory.Requests, socketBytes)
+	defer account.Add(memory.Requests, -socketBytes)
+	conn.SetReadLimit(int64(g.objectLimit))
+	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
+	s := &socket{Conn: conn, cancel: cancel, header: http.Header{}}
+	defer context.AfterFunc(g.ctx, cancel)()
 	messages, feed := io.Pipe()
-	b.ReadCloser, b.ctx, b.length = messages, ctx, -1
-	b.disconnect = cancel
 	var reading sync.WaitGroup
 	defer reading.Wait()
 	// The reader blocks either on the next message or until the call has consumed the previous one.
@@ -56,8 +60,8 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, r *http.Request, b *body) {
 		defer cancel() // the client is gone
 		s.copyTo(feed)
 	})
-	g.mux.ServeHTTP(s, innerRequest(ctx, r, b))
-	s.finish()
+	g.dispatch(s, innerRequest(ctx, r, messages))
+	s.finish(g.cfg.Clock.Now().Add(closeTimeout))
 }
 
 // innerRequest returns the HTTP request to pass to the gateway's handlers. Browsers cannot set headers on a
@@ -66,7 +70,7 @@ func innerRequest(ctx context.Context, r *http.Request, body io.ReadCloser) *htt
 	request := r.WithContext(ctx)
 	request.Method, request.Body, request.ContentLength = http.MethodPost, body, -1
 	request.Header, request.Host, request.RemoteAddr = http.Header{}, "", ""
-	for _, name := range []string{"Origin", "Referer"} {
+	for _, name := range []string{"Origin", "Referer", "User-Agent"} {
 		if v := r.Header.Get(name); v != "" {
 			request.Header.Set(name, v)
 		}
@@ -89,20 +93,20 @@ func innerRequest(ctx context.Context, r *http.Request, body io.ReadCloser) *htt
 // status and headers are discarded.
 type socket struct {
 	*websocket.Conn
-	clock  clock.Clock
-	body   *body
+	cancel func() // ends the call and closes the connection
 	header http.Header
-	line   []byte // incomplete line
+	line   io.WriteCloser // the message that is being sent; nil between lines
 }
 
 // copyTo writes each of the client's messages to w as a line, until either the WebSocket or w is closed.
 func (s *socket) copyTo(w io.Writer) {
+	buf := make([]byte, smallBytes)
 	for {
 		_, message, err := s.NextReader()
 		if err != nil {
 			return
 		}
-		if _, err := io.Copy(w, message); err != nil {
+		if _, err := io.CopyBuffer(w, message, buf); err != nil {
 			return
 		}
 		if _, err := w.Write([]byte{'\n'}); err != nil {
@@ -120,46 +124,51 @@ func (s *socket) WriteHeader(int) {}
 // Flush implements http.Flusher. Lines are sent at once.
 func (s *socket) Flush() {}
 
-// Write sends completed lines.
+// Write sends p as parts of messages, and ends a message at the end of each line.
 func (s *socket) Write(p []byte) (int, error) {
-	s.line = append(s.line, p...)
-	for {
-		line, rest, found := bytes.Cut(s.line, []byte{'\n'})
-		if !found {
-			return len(p), nil
+	for rest := p; len(rest) > 0; {
+		var part []byte
+		var complete bool
+		part, rest, complete = bytes.Cut(rest, []byte{'\n'})
+		err := s.writePart(part)
+		if err == nil && complete {
+			err = s.endLine()
 		}
-		if err := s.send(line); err != nil {
+		if err != nil {
 			return 0, err
 		}
-		if cap(s.line) > pieceBytes { // an idle socket keeps no large buffer
-			s.line = nil
-		}
-		s.line = append(s.line[:0], rest...)
 	}
+	return len(p), nil
 }
 
-// send sends a line as one message. It ignores empty lines.
-func (s *socket) send(line []byte) error {
-	if len(line) == 0 {
+// writePart sends a part of a line. An empty line does not become a message.
+func (s *socket) writePart(part []byte) (err error) {
+	if len(part) == 0 {
 		return nil
 	}
-	message, err := s.NextWriter(websocket.TextMessage)
-	if err != nil {
-		return err
-	}
-	s.body.startWrite()
-	for piece := range slices.Chunk(line, pieceBytes) {
-		if _, err := message.Write(piece); err != nil {
+	if s.line == nil {
+		s.line, err = s.NextWriter(websocket.TextMessage)
+		if err != nil {
 			return err
 		}
 	}
-	return message.Close()
+	_, err = s.line.Write(part)
+	return err
 }
 
-// finish sends the rest of the response and closes the WebSocket.
-func (s *socket) finish() {
-	if s.send(s.line) == nil {
+func (s *socket) endLine() error {
+	line := s.line
+	s.line = nil
+	if line == nil {
+		return nil
+	}
+	return line.Close()
+}
+
+// finish ends the last line and closes the WebSocket.
+func (s *socket) finish(deadline time.Time) {
+	if s.endLine() == nil {
 		over := websocket.FormatCloseMessage(websocket.CloseNormalClosure, "")
-		_ = s.WriteControl(websocket.CloseMessage, over, s.clock.Now().Add(stallTime))
+		_ = s.WriteControl(websocket.CloseMessage, over, deadline)
 	}
 }

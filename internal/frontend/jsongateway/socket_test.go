@@ -1,17 +1,13 @@
 package jsongateway
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/gorilla/websocket"
-
-	"keelson/internal/testing/fakeclock"
 )
 
 func TestSocketWatch(t *testing.T) {
@@ -127,7 +123,7 @@ func TestSocketGone(t *testing.T) {
 // TestSocketBounds checks that the size limit applies to a whole message rather than to each frame.
 func TestSocketBounds(t *testing.T) {
 	_, g, url := newTestGateway(t)
-	half := strings.Repeat("a", g.messageLimit*2/3)
+	half := strings.Repeat("a", g.objectLimit*2/3)
 	c, _ := openSocket(t, url, "/v3/kv/put", nil)
 	write(t, c, frame(websocket.TextMessage, `{"key":"`+half))
 	// Send only the frame header, because input that is unread when the server closes would reset the connection.
@@ -135,32 +131,6 @@ func TestSocketBounds(t *testing.T) {
 	if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseMessageTooBig) {
 		t.Errorf("two frames that together exceed the limit: got error %v, want CloseMessageTooBig", err)
 	}
-}
-
-// A WebSocket that stops in the middle of a large message is closed when others need its memory.
-func TestUnfinishedSocketIsEvicted(t *testing.T) {
-	_, g, url := newTestGateway(t)
-	clk := fakeclock.New(time.Unix(100, 0))
-	p := g.budget.requests
-	p.mu.Lock()
-	p.clock = clk
-	p.mu.Unlock()
-	c, _ := openSocket(t, url, "/v3/kv/put", nil)
-	write(t, c, frame(websocket.TextMessage, `{"key":"`+strings.Repeat("a", 1000)))
-	awaitPool(t, p, "the message holds memory", func() bool { return len(p.timed) == 1 })
-	clk.Advance(stallTime)
-	p.evictOverdue()
-	if err := c.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
-		t.Fatal(err)
-	}
-	var err error
-	for err == nil {
-		_, _, err = c.ReadMessage()
-	}
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatal("the WebSocket is still open, want it to be closed")
-	}
-	fill(t, p) // nothing has leaked
 }
 
 func TestInnerRequest(t *testing.T) {

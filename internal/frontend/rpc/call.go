@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"strconv"
 	"sync"
 	"time"
 
@@ -321,9 +320,6 @@ func (x *call) sent(bytes int) {
 // RespondFrom implements caller.Completion. The call's logged duration ends when sending of the response begins.
 func (x *call) RespondFrom(src caller.RangeSource) {
 	size, count := src.Size(), src.Count()
-	if from := x.RemoteAddr(); x.remote != nil && from != nil && from.Network() == caller.PipeNetwork {
-		x.remote.SetHeader(metadata.Pairs(caller.SizeHeader, strconv.Itoa(size)))
-	}
 	after := *x // x is reused once the response is sent, so keep a copy of this call's fields
 	measured := func(req any) callStats {
 		st := measure(req, nil)

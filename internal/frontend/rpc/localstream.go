@@ -96,7 +96,7 @@ type localStream struct {
 		queued     int           // unread bytes, including those of the response that Recv returned last
 		charged    int           // what the queue and that response are charged
 		end        error         // io.EOF or a status; nil while the stream is open
-		finished   bool          // the stream was ended by Finish
+		finished   bool          // the handler has ended the stream
 		throttled  chan struct{} // closed when requests may be sent again; nil if they may
 		drainLimit int
 		onDrain    func()
@@ -191,11 +191,14 @@ func (s *localStream) Throttle(on bool) {
 	}
 }
 
-func (s *localStream) Finish(err error) {
+func (s *localStream) Finish(err error) { s.end(cmp.Or(err, io.EOF), true) }
+
+// end makes Recv return err after the queued responses. Only the first call has an effect.
+func (s *localStream) end(err error, byHandler bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.end == nil {
-		s.mu.end, s.mu.finished = cmp.Or(err, io.EOF), true
+		s.mu.end, s.mu.finished = err, byHandler
 		s.wake()
 	}
 }
@@ -245,7 +248,7 @@ func (c *localClient) CloseSend(err error) {
 	defer c.mu.Unlock()
 	switch {
 	case err != nil:
-		c.stream.Finish(err)
+		c.stream.end(err, false)
 	case c.handler != nil:
 		c.handler.HalfClosed()
 	}
@@ -291,7 +294,7 @@ func (c *localClient) Close() {
 	s.mu.Lock()
 	var err error
 	if !s.mu.finished {
-		err = cmp.Or(s.ctx.Err(), context.Canceled)
+		err = cmp.Or(s.mu.end, s.ctx.Err(), context.Canceled)
 	}
 	s.cancel()
 	s.mu.end, s.mu.queue = errStreamEnded, nil

@@ -2,7 +2,6 @@ package caller
 
 import (
 	"context"
-	"encoding/binary"
 
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -77,33 +76,3 @@ type InProcess struct {
 
 // AuthType implements credentials.AuthInfo.
 func (InProcess) AuthType() string { return "in-process" }
-
-// An in-process client has an address on PipeNetwork. It gets the size of a large response in the SizeHeader
-// header, so that it can reject the response before reading it into memory.
-const (
-	PipeNetwork = "pipe"
-	SizeHeader  = "keelson-response-bytes"
-)
-
-// A client that sets the MetaAnnounceSizes metadata on a stream gets an announcement before each message of
-// AnnouncedFrom bytes or more. An announcement is a message of AnnouncementBytes bytes that carries the size
-// in a field that no response uses.
-const (
-	MetaAnnounceSizes = "keelson-announce-sizes"
-	AnnouncedFrom     = 64 << 10
-	AnnouncementBytes = len(announcementTag) + 4
-	announcementTag   = "\xc5\x3e" // field 1000, fixed32
-)
-
-// Announcement returns the message that announces a message of the given size in bytes.
-func Announcement(size int) []byte {
-	return binary.LittleEndian.AppendUint32([]byte(announcementTag), uint32(size))
-}
-
-// Announced returns the size in an announcement, and 0 for any other message.
-func Announced(message []byte) int {
-	if len(message) != AnnouncementBytes || string(message[:len(announcementTag)]) != announcementTag {
-		return 0
-	}
-	return int(binary.LittleEndian.Uint32(message[len(announcementTag):]))
-}
