@@ -120,7 +120,7 @@ func replyFromManySlow(t *testing.T, size int) {
 	const calls = 5
 	clk, want := fakeclock.New(epoch()), pattern(size)
 	cfg := still(clk)
-	const fixedBytes = connBytes + calls*(streamBytes+callBytes) + 20<<10
+	const fixedBytes = calls * (streamBytes + callBytes)
 	cfg.Memory = budgetOf(t, (fixedBytes+5*size/2)*100/60) // a lone client waits at 60%
 	s := serverOf(t, cfg)
 	running, allRunning := make(chan *Call, calls), make(chan struct{})
