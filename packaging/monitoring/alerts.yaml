@@ -119,6 +119,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the limits file is invalid and was not loaded"
           action: "Run `etcdctl top --waiting` to find the invalid line. Fix it before the next restart, or the member will run without limits."
+      - alert: EtcdMemoryLow
+        expr: keelson_server_memory_low{job="etcd"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the index has outgrown the memory limit"
+          action: Raise the memory limit, or delete keys and compact the history. See docs/operate/memory.md.
+      - alert: EtcdClientsResetForMemory
+        expr: rate(keelson_memory_resets_total{job="etcd"}[5m]) + rate(keelson_memory_evictions_total{job="etcd"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps closing streams or connections to free memory"
+          action: "Run `etcdctl top --sort memory` to find the client. See docs/operate/memory.md."
       - alert: EtcdDiskDamage
         expr: increase(keelson_scrub_damage_total{job="etcd"}[1d]) > 0
         labels: {severity: warning}

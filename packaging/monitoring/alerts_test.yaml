@@ -2,6 +2,29 @@
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 tests:
+  - name: memory
+    interval: 1m
+    input_series:
+      - {series: 'keelson_server_memory_low{job="etcd", instance="m1"}', values: '0x30 1x30'}
+      - {series: 'keelson_memory_resets_total{job="etcd", instance="m1"}', values: '0x5 1x25 2+1x30'}
+      - {series: 'keelson_memory_evictions_total{job="etcd", instance="m1"}', values: '0x62'}
+    alert_rule_test:
+      - {eval_time: 33m, alertname: EtcdMemoryLow}
+      - eval_time: 40m
+        alertname: EtcdMemoryLow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: m1}
+            exp_annotations:
+              summary: "m1: the index has outgrown the memory limit"
+              action: Raise the memory limit, or delete keys and compact the history. See docs/operate/memory.md.
+      - {eval_time: 17m, alertname: EtcdClientsResetForMemory}
+      - eval_time: 45m
+        alertname: EtcdClientsResetForMemory
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: m1}
+            exp_annotations:
+              summary: "m1 keeps closing streams or connections to free memory"
+              action: "Run `etcdctl top --sort memory` to find the client. See docs/operate/memory.md."
   - name: a backlog and limits
     interval: 1m
     input_series:
