@@ -78,7 +78,7 @@ type stage struct {
 func stages(o *options) []stage {
 	all := []stage{kubernetesStage(o)}
 	all = append(all, keyStages(o)...)
-	all = append(all, listStage(o), watchStage(o), leaseStage(o), deleteStage(o), upkeepStage(o))
+	all = append(all, listStage(o), watchStage(o), leaseStage(o), jsonStage(o), deleteStage(o), upkeepStage(o))
 	all = append(all, bigStages(o)...)
 	return append(all, threeStage(o), tlsStage(o))
 }
