@@ -115,7 +115,7 @@ func TestStalledClients(t *testing.T) {
 				other.GrowLater(2<<20, func() { close(granted) })
 				go keepWaiting(t.Context(), other)
 				for range row.wait / time.Second {
-					time.Sleep(time.Second)
+					<-time.After(time.Second) // the clock is fake
 					if piece := make([]byte, row.perSecond); row.request == upload {
 						c.Write(piece)
 					} else {
