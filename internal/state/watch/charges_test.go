@@ -136,7 +136,7 @@ func TestSmallClientsSplitLargeEvent(t *testing.T) {
 // TestUnreadEventsStayWithinBudget checks that many streams that do not read cannot take the memory that other clients
 // are promised, that a reader is served meanwhile, and that nothing is lost when they continue.
 func TestUnreadEventsStayWithinBudget(t *testing.T) {
-	const total, paused, rounds = 8 * mib, 40, 10
+	const total, paused, rounds = 4 * mib, 100, 3
 	withBudget(t, Config{}, total, func(h *harness) {
 		lazy := h.account("lazy", nil)
 		var streams []*Stream
@@ -146,14 +146,14 @@ func TestUnreadEventsStayWithinBudget(t *testing.T) {
 		reader := h.watch(h.account("reader", nil), CreateRequest{KeyRange: single("r")})
 		for range rounds {
 			for i := range paused {
-				h.write(put(fmt.Sprint(i), strings.Repeat("v", 100_000)))
+				h.write(put(fmt.Sprint(i), strings.Repeat("v", 50_000)))
 				h.settle()
 			}
 			h.write(put("r", strings.Repeat("v", 50_000)))
 			if n := h.events(reader); n != 1 {
 				t.Fatalf("the reader got %d events, want 1", n)
 			}
-			h.pass(6 * time.Second)
+			h.pass(2 * billInterval)
 			if held, pinned := h.held(), h.hub.Stats().PendingBytes; held < pinned || held > total*3/4 {
 				t.Fatalf("%d bytes are charged for %d bytes of events, want all of them and at most %d",
 					held, pinned, total*3/4)
