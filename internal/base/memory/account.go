@@ -32,10 +32,10 @@ type Account struct {
 	identified atomic.Bool
 
 	// Guarded by Budget.mu.
-	client    *client   // nil after Close
-	excess    int64     // the part of paid beyond the fixed cost and guaranteedBytes
-	waiters   list.List // of *waiter, oldest first
-	resets    int       // how often stalled streams were reset
+	client    *client           // nil after Close
+	excess    int64             // the part of paid beyond the fixed cost and guaranteedBytes
+	waiters   [stages]list.List // of *waiter, oldest first
+	resets    int               // how often stalled streams were reset
 	evictedAt time.Time
 }
 
@@ -128,17 +128,26 @@ func (a *Account) Close() {
 	if a.client == nil {
 		return
 	}
-	for a.waiters.Len() > 0 {
-		w := a.waiters.Front().Value.(*waiter)
-		b.dequeueLocked(w)
-		if w.done != nil {
-			w.done <- ErrClosed
+	for s := range stages {
+		for a.waiters[s].Len() > 0 {
+			w := a.firstWaiterLocked(s)
+			b.dequeueLocked(w)
+			if w.done != nil {
+				w.done <- ErrClosed
+			}
+		}
+		if a.isOverdrawnLocked(s) {
+			b.mu.overdraft[s] = overdraft{}
 		}
 	}
-	if r := b.mu.overdraft.request; r != nil && r.account == a {
-		b.mu.overdraft = overdraft{}
-	}
 	a.leaveLocked()
+}
+
+func (a *Account) waitingLocked() int { return a.waiters[serving].Len() + a.waiters[arriving].Len() }
+
+func (a *Account) isOverdrawnLocked(s stage) bool {
+	r := a.budget.mu.overdraft[s].request
+	return r != nil && r.account == a
 }
 
 // Held returns how many bytes are charged to the account.

@@ -59,7 +59,7 @@ type Budget struct {
 		waiting   map[*Account]struct{} // accounts that have waiters
 		opened    int64                 // how many accounts have been opened
 		tickets   uint64                // numbers the waiters in their order of arrival
-		overdraft overdraft
+		overdraft [stages]overdraft
 		denied    denials
 		admitting chan struct{} // closed when connections may be accepted again; nil if nobody waits for that
 		counts    Counts
@@ -187,7 +187,7 @@ func (b *Budget) Stats() Stats {
 	for name, c := range b.mu.clients {
 		for a := range c.accounts {
 			s.ByClient[name] += a.Held()
-			s.Waiting += a.waiters.Len()
+			s.Waiting += a.waitingLocked()
 			for p := range purposes {
 				s.ByPurpose[p] += a.byPurpose[p].Load()
 			}

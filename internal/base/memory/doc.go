@@ -27,6 +27,7 @@
 //
 // Requests that hold memory and need more could wait for each other forever. Therefore one request at a time may
 // overdraw the budget by any amount. Each waiting request gets that turn eventually, smallest client first.
+// Requests that are still arriving take turns of their own (ReserveArrival).
 //
 // # Concurrency
 //

@@ -136,7 +136,7 @@ func (b *Budget) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for _, granted := range b.grant() {
+		for _, granted := range append(b.grant(serving), b.grant(arriving)...) {
 			granted()
 		}
 		// Eviction does not wait for the timer, because new connections wait for it.
@@ -162,23 +162,26 @@ func (b *Budget) mustEvict() bool {
 	return b.mu.used-b.mu.evicting > percent(b.total.Load(), evictPercent)
 }
 
-// grant gives memory to the waiters that may have it now, and returns their callbacks. If some are left and no
-// request is overdrawn, the first of them overdraws the budget.
-func (b *Budget) grant() (callbacks []func()) {
+// grant gives memory to the waiters of a stage that may have it now, and returns their callbacks. If some are left and
+// no request of that stage is overdrawn, the first of them overdraws the budget.
+func (b *Budget) grant(s stage) (callbacks []func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	accounts := slices.SortedFunc(maps.Keys(b.mu.waiting), func(x, y *Account) int {
+	accounts := slices.DeleteFunc(slices.Collect(maps.Keys(b.mu.waiting)), func(a *Account) bool {
+		return a.waiters[s].Len() == 0
+	})
+	slices.SortFunc(accounts, func(x, y *Account) int {
 		return cmp.Or(
 			cmp.Compare(x.client.paid, y.client.paid),
 			cmp.Compare(x.resets, y.resets),
-			cmp.Compare(x.firstWaiterLocked().ticket, y.firstWaiterLocked().ticket),
+			cmp.Compare(x.firstWaiterLocked(s).ticket, y.firstWaiterLocked(s).ticket),
 		)
 	})
 	for _, a := range accounts {
-		for a.waiters.Len() > 0 {
-			w := a.firstWaiterLocked()
+		for a.waiters[s].Len() > 0 {
+			w := a.firstWaiterLocked(s)
 			if !w.reservation.tryGrowLocked(w.bytes) {
-				if b.mu.overdraft.request != nil {
+				if b.mu.overdraft[s].request != nil {
 					break
 				}
 				w.reservation.overdrawLocked(w.bytes)
@@ -194,7 +197,7 @@ func (b *Budget) grant() (callbacks []func()) {
 	return callbacks
 }
 
-func (a *Account) firstWaiterLocked() *waiter { return a.waiters.Front().Value.(*waiter) }
+func (a *Account) firstWaiterLocked(s stage) *waiter { return a.waiters[s].Front().Value.(*waiter) }
 
 // holder is a copy of what reclaim needs to know about an account.
 type holder struct {
@@ -287,12 +290,14 @@ func (b *Budget) resetStalled() (victims []holder) {
 	b.mu.denied = denials{}
 	total := b.total.Load()
 	high := b.mu.used > percent(total, highPercent)
-	var overdrawn *Account
-	if r := b.mu.overdraft.request; r != nil {
-		overdrawn = r.account
+	var overdrawn []*Account
+	for _, o := range b.mu.overdraft {
+		if o.request != nil {
+			overdrawn = append(overdrawn, o.request.account)
+		}
 	}
 	holders := b.holdersLocked(func(a *Account) bool {
-		return high || denied.byOther(a) && (a == overdrawn || !a.isWithinShareLocked(0))
+		return high || denied.byOther(a) && (slices.Contains(overdrawn, a) || !a.isWithinShareLocked(0))
 	})
 	// Free somewhat more than is necessary, so that many requests can continue and not just one.
 	wanted := max(b.mu.used-percent(total, waitPercent), 0) + total/8
@@ -303,7 +308,7 @@ func (b *Budget) resetStalled() (victims []holder) {
 		limit = highPatience
 	}
 	for _, h := range holders {
-		if (wanted > 0 || h.account == overdrawn) && h.account.owner.ResetStalled(limit) {
+		if (wanted > 0 || slices.Contains(overdrawn, h.account)) && h.account.owner.ResetStalled(limit) {
 			wanted -= h.held
 			victims = append(victims, h)
 		}

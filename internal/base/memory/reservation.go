@@ -15,6 +15,7 @@ type Reservation struct {
 	// Set once.
 	account *Account
 	purpose Purpose
+	stage   stage
 	request *Reservation // stands for the whole request; see WithRequest
 
 	// Guarded by Budget.mu.
@@ -23,6 +24,16 @@ type Reservation struct {
 	waiter    *waiter // nil unless the reservation is waiting
 	closed    bool
 }
+
+// stage says which of two turns at overdrawing the budget a reservation waits for. A request that is arriving may be
+// unable to start until those that are being served have finished, so it must not hold the turn that they need.
+type stage int
+
+const (
+	serving stage = iota
+	arriving
+	stages
+)
 
 // waiter is a reservation that waits for memory. Either done or granted is set.
 type waiter struct {
@@ -41,6 +52,16 @@ func (a *Account) Reserve(p Purpose) *Reservation {
 	}
 	r := &Reservation{account: a, purpose: p}
 	r.request = r
+	return r
+}
+
+// ReserveArrival is like Reserve, for a request that is still arriving and whose size is limited. One such request may
+// overdraw the budget in addition to one that is being served. Close the reservation before the request is served.
+func (a *Account) ReserveArrival() *Reservation {
+	r := a.Reserve(Requests)
+	if r != nil {
+		r.stage = arriving
+	}
 	return r
 }
 
@@ -171,7 +192,7 @@ func (r *Reservation) tryGrowLocked(n int64) bool {
 	switch {
 	case r.account.pressureLocked(n) == None:
 		r.addLocked(n)
-	case b.mu.overdraft.request == r.request:
+	case b.mu.overdraft[r.stage].request == r.request:
 		r.overdrawLocked(n)
 	default:
 		b.denyLocked(r.account)
@@ -186,7 +207,7 @@ func (r *Reservation) addLocked(n int64) {
 }
 
 func (r *Reservation) overdrawLocked(n int64) {
-	o := &r.account.budget.mu.overdraft
+	o := &r.account.budget.mu.overdraft[r.stage]
 	o.request = r.request
 	o.bytes += n
 	r.overdrawn += n
@@ -199,7 +220,7 @@ func (r *Reservation) releaseLocked(n int64) {
 	repaid := min(n, r.overdrawn)
 	r.overdrawn -= repaid
 	r.account.byPurpose[r.purpose].Add(-repaid)
-	if o := &b.mu.overdraft; repaid > 0 && o.request == r.request {
+	if o := &b.mu.overdraft[r.stage]; repaid > 0 && o.request == r.request {
 		o.bytes -= repaid
 		if o.bytes == 0 {
 			o.request = nil
@@ -218,7 +239,7 @@ func (b *Budget) enqueueLocked(w *waiter) {
 	}
 	b.mu.tickets++
 	w.ticket = b.mu.tickets
-	w.element = r.account.waiters.PushBack(w)
+	w.element = r.account.waiters[r.stage].PushBack(w)
 	r.waiter = w
 	b.mu.waiting[r.account] = struct{}{}
 	b.mu.counts.Waits++
@@ -227,9 +248,9 @@ func (b *Budget) enqueueLocked(w *waiter) {
 
 func (b *Budget) dequeueLocked(w *waiter) {
 	a := w.reservation.account
-	a.waiters.Remove(w.element)
+	a.waiters[w.reservation.stage].Remove(w.element)
 	w.reservation.waiter = nil
-	if a.waiters.Len() == 0 {
+	if a.waitingLocked() == 0 {
 		delete(b.mu.waiting, a)
 	}
 }

@@ -97,7 +97,7 @@ func (s *stream) admitMessageLocked() bool {
 	case r.keepWindow && r.held+r.missing <= 2*throttledWindowBytes:
 		return true // a lease renewal that was split between frames must not wait for memory
 	}
-	m := &longMessage{stream: s, reservation: c.memory.Reserve(memory.Requests)}
+	m := &longMessage{stream: s, reservation: c.memory.ReserveArrival()}
 	r.long = m
 	m.admitted = m.reservation.GrowLater(2*(r.held+r.missing), func() {
 		c.mu.Lock()
