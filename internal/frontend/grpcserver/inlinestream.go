@@ -5,6 +5,7 @@ import (
 	"net"
 
 	"golang.org/x/net/http2"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
@@ -210,7 +211,16 @@ func (s *Stream) Queued() int {
 
 // KeepWindow exempts the stream from the small window of a connection that is short of memory. It is for
 // small, urgent messages that the handler does not keep.
-func (s *Stream) KeepWindow() {
+func (s *Stream) KeepWindow() { s.keepWindow() }
+
+// KeepWindow is like Stream.KeepWindow, given the context of a registered method. It does nothing for other contexts.
+func KeepWindow(ctx context.Context) {
+	if t, ok := grpc.ServerTransportStreamFromContext(ctx).(transportStream); ok {
+		t.s.keepWindow()
+	}
+}
+
+func (s *stream) keepWindow() {
 	c := s.conn
 	c.mu.Lock()
 	defer c.unlockAndNotify()
