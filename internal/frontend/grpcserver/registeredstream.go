@@ -1,14 +1,12 @@
 package grpcserver
 
 import (
+	"encoding/binary"
 	"errors"
 	"io"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
-
-	"keelson/internal/base/bufpool"
 )
 
 // registeredStream is a registered call whose client sends any number of messages. The messages are queued
@@ -17,22 +15,24 @@ type registeredStream struct {
 	stream
 
 	// Guarded by conn.mu.
-	messages []mem.Buffer
+	// messages holds the unread messages with their prefixes, as on the wire. A buffer for each message would
+	// take many times the memory that is charged for short ones.
+	messages []byte
 	endErr   error         // returned after the last message; nil while more messages may arrive
 	readable chan struct{} // closed to wake the blocked handler; nil if the handler is not blocked
 }
 
 // message implements messageReceiver.
 func (r *registeredStream) message(b []byte) *status.Status {
-	msg := mem.Copy(b, bufpool.Pool)
 	c := r.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if r.endErr != nil {
-		msg.Free()
 		return nil
 	}
-	r.messages = append(r.messages, msg)
+	var prefix [prefixBytes]byte
+	putPrefix(prefix[:], 0, len(b))
+	r.messages = append(append(r.messages, prefix[:]...), b...)
 	r.recv.unread += prefixBytes + len(b)
 	r.wakeReaderLocked()
 	return nil
@@ -68,9 +68,6 @@ func (r *registeredStream) endLocked(err error) {
 	if r.endErr == nil || errors.Is(r.endErr, io.EOF) {
 		r.endErr = err
 	}
-	for _, msg := range r.messages {
-		msg.Free()
-	}
 	r.messages = nil
 	r.recv.unread = 0
 	r.wakeReaderLocked()
@@ -84,15 +81,18 @@ func (r *registeredStream) wakeReaderLocked() {
 }
 
 // receive waits for the next message. After the last one it returns io.EOF or a status.
-func (r *registeredStream) receive() (mem.Buffer, error) {
+func (r *registeredStream) receive() ([]byte, error) {
 	c := r.conn
 	for {
 		c.mu.Lock()
 		if len(r.messages) > 0 {
-			msg := r.messages[0]
-			r.messages[0] = nil
-			r.messages = r.messages[1:]
-			r.consumedLocked(prefixBytes + msg.Len())
+			end := prefixBytes + int(binary.BigEndian.Uint32(r.messages[1:]))
+			msg := r.messages[prefixBytes:end:end]
+			r.messages = r.messages[end:]
+			if len(r.messages) == 0 {
+				r.messages = nil
+			}
+			r.consumedLocked(end)
 			c.unlockAndNotify()
 			return msg, nil
 		}

@@ -109,8 +109,7 @@ func (ss *serverStream) RecvMsg(m any) error {
 		if err != nil {
 			return err
 		}
-		defer msg.Free()
-		return ss.unmarshal(msg.ReadOnlyData(), m)
+		return ss.unmarshal(msg, m)
 	}
 	if ss.read {
 		return io.EOF
