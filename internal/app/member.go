@@ -224,7 +224,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	}
 	files.running.Store(true)
 	m.out.Metrics.SetMember(r.memberID)
-	m.out.Metrics.Register(m.memoryCollector())
+	m.out.Metrics.Register(observability.MemoryCollector(m.plan.limit, m.Memory, m.stateBytes))
 	m.resizeBudget()
 	m.hub.Start()
 	m.replica.Start()

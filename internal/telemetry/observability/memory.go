@@ -1,4 +1,4 @@
-package app
+package observability
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
@@ -6,12 +6,13 @@ import (
 	"keelson/internal/base/memory"
 )
 
-// memoryCollector returns the metrics of the memory limit and of the clients' budget.
-func (m *Member) memoryCollector() prometheus.Collector {
+// MemoryCollector returns the metrics of a memory limit in bytes and of the clients' budget. The stateBytes function
+// estimates the memory of the member's state.
+func MemoryCollector(limitBytes int64, b *memory.Budget, stateBytes func() int64) prometheus.Collector {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(name, help, labels, nil)
 	}
-	limit := desc("keelson_memory_limit_bytes", "Memory limit of this member.")
+	limit := desc("keelson_memory_limit_bytes", "Memory limit of this process.")
 	state := desc("keelson_memory_state_bytes", "Estimated memory of the index, the leases and the tokens.")
 	budget := desc("keelson_memory_budget_bytes", "Memory that all clients together may hold.")
 	held := desc("keelson_memory_held_bytes", "Memory that clients hold.", "purpose")
@@ -27,9 +28,9 @@ func (m *Member) memoryCollector() prometheus.Collector {
 		counter := func(d *prometheus.Desc, value int64) {
 			out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(value))
 		}
-		s := m.Memory.Stats()
-		gauge(limit, m.plan.limit)
-		gauge(state, m.stateBytes())
+		s := b.Stats()
+		gauge(limit, limitBytes)
+		gauge(state, stateBytes())
 		gauge(budget, s.Total)
 		for purpose, bytes := range s.ByPurpose {
 			gauge(held, bytes, memory.Purpose(purpose).String())
