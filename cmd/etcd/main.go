@@ -95,6 +95,7 @@ func runProxy(ctx context.Context) int {
 	return proxy.Main(ctx, proxy.System{
 		Args: os.Args, Stdout: os.Stdout, Stderr: os.Stderr, Notify: notify, FS: vfs.OS{}, Clock: clock.Real{},
 		Hostname: os.Hostname, LookupHost: net.DefaultResolver.LookupHost, LookupSRV: net.DefaultResolver.LookupSRV,
+		LimitMemory: memlimit.Apply,
 	})
 }
 

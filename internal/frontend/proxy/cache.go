@@ -12,7 +12,6 @@ import (
 // Cache limits. cacheEntries matches etcd. Responses larger than maxCachedResponseBytes are not cached.
 const (
 	cacheEntries           = 2048
-	cacheBytes             = 64 << 20
 	maxCachedResponseBytes = 1 << 20
 )
 
@@ -31,7 +30,8 @@ type cache struct {
 		ranges    map[*cacheEntry]struct{}            // all other requests
 		compacted int64
 	}
-	changed func(entries int) // called after each change with the mutex held
+	maxBytes int
+	changed  func(entries int) // called after each change with the mutex held
 }
 
 // cacheEntry is a cached response, or a registered request that has no response yet, in which case the
@@ -46,8 +46,8 @@ type cacheEntry struct {
 	struck   bool
 }
 
-func newCache(changed func(int)) *cache {
-	c := &cache{changed: changed}
+func newCache(maxBytes int, changed func(int)) *cache {
+	c := &cache{maxBytes: maxBytes, changed: changed}
 	c.mu.entries, c.mu.recent = map[string]*cacheEntry{}, list.New()
 	c.mu.single, c.mu.ranges = map[string]map[*cacheEntry]struct{}{}, map[*cacheEntry]struct{}{}
 	c.mu.compacted = -1
@@ -94,11 +94,14 @@ func (c *cache) begin(r *pb.RangeRequest) *cacheEntry {
 	return e
 }
 
+// responseBytes returns the approximate memory use of a response.
+func responseBytes(r *pb.RangeResponse) int { return proto.Size(r) + structBytes*len(r.Kvs) }
+
 // end finishes a registered request and caches its response, which is nil if the request failed.
 func (c *cache) end(e *cacheEntry, response *pb.RangeResponse) {
-	size := len(e.request)
+	size := 4*structBytes + len(e.request) + 2*len(e.key) + len(e.end)
 	if response != nil {
-		size += proto.Size(response)
+		size += responseBytes(response)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -112,7 +115,7 @@ func (c *cache) end(e *cacheEntry, response *pb.RangeResponse) {
 	e.response, e.bytes, e.place = response, size, c.mu.recent.PushFront(e)
 	c.mu.entries[e.request] = e
 	c.mu.bytes += size
-	for len(c.mu.entries) > cacheEntries || c.mu.bytes > cacheBytes {
+	for len(c.mu.entries) > cacheEntries || c.mu.bytes > c.maxBytes {
 		c.dropLocked(c.mu.recent.Back().Value.(*cacheEntry))
 	}
 	c.changed(len(c.mu.entries))

@@ -49,7 +49,7 @@ func TestCacheInvalidation(t *testing.T) {
 		{"bb", "cc", [4]bool{true, false, false, true}},
 	} {
 		size := 0
-		c := newCache(func(n int) { size = n })
+		c := newCache(64<<20, func(n int) { size = n })
 		for i, r := range requests {
 			fill(c, r, int64(i))
 		}
@@ -72,7 +72,7 @@ func TestCacheInvalidation(t *testing.T) {
 
 // TestCacheRace checks that a response from before a write is not cached.
 func TestCacheRace(t *testing.T) {
-	c := newCache(func(int) {})
+	c := newCache(64<<20, func(int) {})
 	for _, r := range []*pb.RangeRequest{single("k"), span("a", "z")} {
 		e := c.begin(r)
 		c.invalidate([]byte("k"), nil)
@@ -88,7 +88,7 @@ func TestCacheRace(t *testing.T) {
 }
 
 func TestCacheBoundsAndCompaction(t *testing.T) {
-	c := newCache(func(int) {})
+	c := newCache(64<<20, func(int) {})
 	for i := range cacheEntries + 10 {
 		fill(c, single(fmt.Sprint("k", i)), 1)
 	}
@@ -122,11 +122,23 @@ func TestCacheBoundsAndCompaction(t *testing.T) {
 
 // A negative revision means the current one, so a write must invalidate the response.
 func TestCacheNegativeRevision(t *testing.T) {
-	c := newCache(func(int) {})
+	c := newCache(64<<20, func(int) {})
 	r := &pb.RangeRequest{Key: []byte("k"), Revision: -1, Serializable: true}
 	fill(c, r, 1)
 	c.invalidate(r.Key, nil)
 	if got := c.get(r); got != nil {
 		t.Errorf("cached response after a write: got %v, want none", got)
+	}
+}
+
+func TestCacheIsBoundedInBytes(t *testing.T) {
+	entries := 0
+	c := newCache(1<<20, func(n int) { entries = n })
+	for i := range 10 {
+		response := &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, 300<<10)}}}
+		c.end(c.begin(single(fmt.Sprint("k", i))), response)
+	}
+	if entries != 3 {
+		t.Errorf("a cache of 1 MiB holds %d responses of 300 KiB, want 3", entries)
 	}
 }

@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 	"path"
+	"slices"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -97,7 +98,7 @@ func content(kind string, m any, d protoreflect.MessageDescriptor, err error) (f
 	known, ok := m.(proto.Message)
 	if raw, isRaw := m.(*bytesMessage); isRaw && d != nil {
 		known = dynamicpb.NewMessage(d)
-		ok = proto.Unmarshal(raw.b, known) == nil
+		ok = proto.Unmarshal(slices.Concat(raw.head, raw.b), known) == nil
 	}
 	if !ok {
 		return nil

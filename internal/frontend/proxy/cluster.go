@@ -15,6 +15,8 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.etcd.io/etcd/client/v3/naming/endpoints"
 	"go.uber.org/zap"
+
+	"keelson/internal/base/clock"
 )
 
 // clusterService implements etcdserverpb.Cluster. It presents the proxies as the members, so that
@@ -146,7 +148,7 @@ func (r *registry) follow(ctx context.Context) {
 				r.update(all)
 			}
 		}
-		if !pause(ctx, r.sys, registryPause) {
+		if !sleep(ctx, r.sys.Clock, registryPause) {
 			return
 		}
 	}
@@ -179,7 +181,7 @@ func (r *registry) keepRegistered(ctx context.Context) {
 				r.lg.Warn("creating a new session to rejoin")
 			}
 		}
-		if !pause(ctx, r.sys, registryPause) {
+		if !sleep(ctx, r.sys.Clock, registryPause) {
 			return
 		}
 	}
@@ -206,9 +208,9 @@ func (r *registry) register(ctx context.Context) (*concurrency.Session, error) {
 	return session, nil
 }
 
-// pause waits for d. It returns false if ctx ends first.
-func pause(ctx context.Context, sys System, d time.Duration) bool {
-	t := sys.Clock.NewTimer(d)
+// sleep waits for d. It returns false if ctx ends first.
+func sleep(ctx context.Context, c clock.Clock, d time.Duration) bool {
+	t := c.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-t.C():

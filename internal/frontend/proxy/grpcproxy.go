@@ -8,7 +8,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"net"
-	"net/http"
 	"net/url"
 	"sync"
 	"time"
@@ -20,11 +19,14 @@ import (
 	"go.etcd.io/etcd/client/v3/ordering"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapgrpc"
-	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/grpclog"
-	"google.golang.org/grpc/keepalive"
 
+	"keelson/internal/base/memlimit"
+	"keelson/internal/base/memory"
+	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/frontend/httpserver"
+	"keelson/internal/telemetry/observability"
 )
 
 // grpcProxy is a running `etcd grpc-proxy start`.
@@ -35,16 +37,20 @@ type grpcProxy struct {
 	metrics *metrics
 	tls     proxyTLS
 
+	memory     *memory.Budget
+	cacheBytes int
+	upstream   *upstream
+
 	client *clientv3.Client
 	// uncached is client.KV without the cache of --experimental-leasing-prefix, which ignores permissions.
 	uncached clientv3.KV
 	// self is a client of the proxy itself, used for /proxy/health. It is nil if the proxy advertises no address.
 	self   *clientv3.Client
-	server *grpc.Server
+	server *grpcserver.Server
 	fronts []*httpserver.Front
 
 	ctx      context.Context // ends with the proxy
-	routines sync.WaitGroup  // the registry's goroutines
+	routines sync.WaitGroup  // the goroutines of the budget and the registry
 	feeds    *feeds
 }
 
@@ -71,6 +77,7 @@ func startProxy(ctx context.Context, sys System, o proxyOptions) (code int) {
 	p := &grpcProxy{o: o, sys: sys, lg: lg.Logger, metrics: newMetrics(sys.Clock), ctx: ctx}
 	p.metrics.server.CountDroppedLines(lg.Dropped)
 	defer p.close(cancel)
+	p.divideMemory(sys.LimitMemory(o.memoryLimit))
 	if err := p.start(); err != nil {
 		fmt.Fprintln(lg.Text, err)
 		return 1
@@ -82,6 +89,16 @@ func startProxy(ctx context.Context, sys System, o proxyOptions) (code int) {
 		return 1
 	}
 	return 0
+}
+
+// divideMemory divides what the memory limit leaves for clients between the cache and the budget, and starts the
+// budget.
+func (p *grpcProxy) divideMemory(limit int64) {
+	total := max(memlimit.ForClients(limit, 0), memlimit.MinClientBytes)
+	p.cacheBytes = int(min(total/8, math.MaxInt32))
+	p.memory = memory.New(memory.Config{Total: total - int64(p.cacheBytes), Clock: p.sys.Clock, Logger: p.lg})
+	p.metrics.server.Register(observability.MemoryCollector(limit, p.memory, func() int64 { return 0 }))
+	p.routines.Go(func() { p.memory.Run(p.ctx) })
 }
 
 // start listens, connects and serves, in that order.
@@ -121,6 +138,10 @@ func (p *grpcProxy) connect() error {
 	if len(members) == 0 {
 		members = p.o.endpoints
 	}
+	if len(members) == 0 {
+		return clientv3.ErrNoAvailableEndpoints
+	}
+	p.upstream = &upstream{clock: p.sys.Clock, tls: p.tls.cluster, maxRecvBytes: p.o.maxRecvBytes}
 	cfg := p.clientConfig(members)
 	cfg.DialTimeout = connectTimeout
 	p.client, err = clientv3.New(cfg)
@@ -155,16 +176,18 @@ func (p *grpcProxy) clientConfig(members []string) clientv3.Config {
 		MaxCallSendMsgSize: p.o.maxSendBytes, MaxCallRecvMsgSize: p.o.maxRecvBytes,
 		DialKeepAliveTime: p.o.dialKeepAlive, DialKeepAliveTimeout: p.o.dialKeepAliveWait,
 		PermitWithoutStream: p.o.permitWithoutStream,
-		DialOptions:         upstreamOptions(p.o.maxRecvBytes),
+		DialOptions:         p.upstream.dialOptions(members[0]),
 		TLS:                 p.tls.cluster, Logger: p.lg.Named("client"),
 	}
 }
 
 // dialForReplays opens another connection to the cluster.
 func (p *grpcProxy) dialForReplays() (clientv3.Watcher, io.Closer, error) {
-	cfg := p.clientConfig(p.client.Endpoints())
-	cfg.DialOptions = append(cfg.DialOptions, replayOptions(p.sys.Clock)...)
-	c, err := clientv3.New(cfg)
+	members := p.client.Endpoints()
+	if len(members) == 0 {
+		return nil, nil, clientv3.ErrNoAvailableEndpoints
+	}
+	c, err := clientv3.New(p.clientConfig(members))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -186,7 +209,7 @@ func (p *grpcProxy) awaitOrder() error {
 			return nil
 		}
 		p.lg.Warn("ordering recovery failed, retrying in 1s", zap.Error(err))
-		if !pause(p.ctx, p.sys, orderPause) {
+		if !sleep(p.ctx, p.sys.Clock, orderPause) {
 			return p.ctx.Err()
 		}
 	}
@@ -206,11 +229,20 @@ func (p *grpcProxy) connectSelf() (err error) {
 	return err
 }
 
+// sharedWatches names the account that pays for the responses of feeds until they are in the queues of clients.
+const sharedWatches = "(shared watches)"
+
 // buildServer registers the services.
 func (p *grpcProxy) buildServer() error {
-	p.server = grpc.NewServer(p.serverOptions()...)
+	p.server = grpcserver.New(p.serverConfig())
+	services := registrar{server: p.server, metrics: p.metrics}
+	if p.o.logging {
+		services.logger = &callLogger{p.lg}
+	}
+	services.undecodedKV = !p.o.logging && !p.o.ordering && p.o.namespace == "" && p.o.leasingPrefix == ""
 	conn := p.client.ActiveConnection()
-	p.feeds = newFeeds(p.ctx, p.client.Watcher, newReplayPool(p.dialForReplays), p.metrics, p.lg)
+	feedCtx := chargeTo(p.ctx, p.memory.Open(sharedWatches, 0, nil))
+	p.feeds = newFeeds(feedCtx, p.client.Watcher, newReplayPool(p.dialForReplays), p.metrics, p.lg)
 	hostname, err := p.sys.Hostname()
 	if err != nil {
 		hostname = "" // the host name is only informational
@@ -223,43 +255,35 @@ func (p *grpcProxy) buildServer() error {
 		p.routines.Go(func() { cluster.registered.follow(p.ctx) })
 		p.routines.Go(func() { cluster.registered.keepRegistered(p.ctx) })
 	}
-	pb.RegisterKVServer(p.server, &kvService{
-		kv: p.client.KV, cache: newCache(func(n int) { p.metrics.CacheKeys.Set(float64(n)) }), metrics: p.metrics,
+	pb.RegisterKVServer(services, &kvService{
+		kv: p.client.KV, metrics: p.metrics,
+		cache:               newCache(p.cacheBytes, func(n int) { p.metrics.CacheKeys.Set(float64(n)) }),
 		anonymous:           &anonymous{ctx: p.ctx, kv: pb.NewKVClient(conn)},
 		anonymousWithLeader: &anonymous{ctx: clientv3.WithRequireLeader(p.ctx), kv: pb.NewKVClient(conn)},
 	})
-	pb.RegisterWatchServer(p.server, &watchService{kv: p.uncached, feeds: p.feeds, lg: p.lg})
-	pb.RegisterLeaseServer(p.server, &leaseService{direct: pb.NewLeaseClient(conn), lease: p.client.Lease})
-	pb.RegisterClusterServer(p.server, cluster)
-	registerRelays(p.server, conn)
+	pb.RegisterWatchServer(services, &watchService{kv: p.uncached, feeds: p.feeds, clock: p.sys.Clock, lg: p.lg})
+	pb.RegisterLeaseServer(services, &leaseService{direct: pb.NewLeaseClient(conn), lease: p.client.Lease})
+	pb.RegisterClusterServer(services, cluster)
+	registerRelays(services, conn)
 	return nil
 }
 
 // minRequestLimit is gRPC's default limit for requests. A larger --max-send-bytes raises it.
 const minRequestLimit = 4 << 20
 
-func (p *grpcProxy) serverOptions() []grpc.ServerOption {
-	unary := []grpc.UnaryServerInterceptor{p.metrics.unary}
-	streams := []grpc.StreamServerInterceptor{p.metrics.stream}
-	if p.o.logging {
-		l := callLogger{p.lg}
-		unary, streams = append(unary, l.unary), append(streams, l.stream)
+// serverConfig returns the configuration of the server. The proxy cannot verify tokens, so its clients are identified
+// by their addresses.
+func (p *grpcProxy) serverConfig() grpcserver.Config {
+	return grpcserver.Config{
+		Clock: p.sys.Clock, Logger: p.lg, Memory: p.memory, Codec: codec{}, HTTP: p.pages(p.o.pprof),
+		MaxRecvBytes: max(minRequestLimit, p.o.maxSendBytes), MaxConcurrentStreams: p.o.maxStreams,
+		KeepAliveMinTime:  max(p.o.keepAliveMin, 0),
+		KeepAliveInterval: max(p.o.keepAliveInterval, 0), KeepAliveTimeout: max(p.o.keepAliveTimeout, 0),
+		ConnInfo: func(c net.Conn) credentials.AuthInfo {
+			_, info, _ := httpserver.GRPCCredentials().ServerHandshake(c) // the Front has done the handshake
+			return info
+		},
 	}
-	o := []grpc.ServerOption{
-		grpc.Creds(httpserver.GRPCCredentials()), grpc.ForceServerCodec(codec{}),
-		grpc.ChainUnaryInterceptor(unary...), grpc.ChainStreamInterceptor(streams...),
-		grpc.MaxConcurrentStreams(math.MaxUint32), grpc.MaxRecvMsgSize(max(minRequestLimit, p.o.maxSendBytes)),
-	}
-	if p.o.keepAliveMin > 0 {
-		o = append(o, grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: p.o.keepAliveMin}))
-	}
-	if p.o.keepAliveInterval > 0 || p.o.keepAliveTimeout > 0 {
-		o = append(
-			o,
-			grpc.KeepaliveParams(keepalive.ServerParameters{Time: p.o.keepAliveInterval, Timeout: p.o.keepAliveTimeout}),
-		)
-	}
-	return o
 }
 
 // serve serves clients on l and closes it.
@@ -269,7 +293,7 @@ func (p *grpcProxy) serve(l net.Listener) error {
 		return err
 	}
 	p.fronts = append(p.fronts, httpserver.Serve(httpserver.LimitConns(l, limit), httpserver.FrontConfig{
-		HTTP: grpcFirst(p.server, p.pages(p.o.pprof)), GRPC: p.server.Serve, Secure: p.tls.clients,
+		HTTP: p.pages(p.o.pprof), GRPC: p.server.Serve, AllHTTP2: true, Secure: p.tls.clients, Memory: p.memory,
 		MaxConcurrentStreams: int(min(p.o.maxStreams, math.MaxInt32)), Clock: p.sys.Clock, Logger: p.lg,
 	}))
 	if p.o.pprof {
@@ -305,10 +329,9 @@ func (p *grpcProxy) serveMetrics() error {
 		return err
 	}
 	p.lg.Info("gRPC proxy listening for metrics", zap.String("address", u.String()))
-	p.fronts = append(
-		p.fronts,
-		httpserver.Serve(l, httpserver.FrontConfig{HTTP: p.pages(false), Secure: secure, Clock: p.sys.Clock, Logger: p.lg}),
-	)
+	p.fronts = append(p.fronts, httpserver.Serve(l, httpserver.FrontConfig{
+		HTTP: p.pages(false), Secure: secure, Memory: p.memory, Clock: p.sys.Clock, Logger: p.lg,
+	}))
 	p.lg.Info("gRPC proxy server metrics URL serving")
 	return nil
 }
@@ -362,16 +385,4 @@ func pick(endpoints []string) string {
 		return ""
 	}
 	return endpoints[rand.IntN(len(endpoints))]
-}
-
-// grpcFirst returns a handler that passes gRPC requests to s and all other requests to the pages handler. gRPC
-// requests need HTTP/2, and therefore TLS.
-func grpcFirst(s *grpc.Server, pages http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.ProtoMajor == 2 && isGRPC(r) {
-			s.ServeHTTP(w, r)
-			return
-		}
-		pages.ServeHTTP(w, r)
-	})
 }

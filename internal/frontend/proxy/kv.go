@@ -32,8 +32,10 @@ func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRes
 		if id.needsLeader {
 			check = s.anonymousWithLeader
 		}
+		// The response stays in memory until the client has read it, even if the cache drops it. Without memory for
+		// that, the request waits like any other.
 		cached := s.cache.get(r)
-		if cached != nil && check.allowed(ctx) == nil {
+		if cached != nil && callOf(ctx).tryGrow(responseBytes(cached)) && check.allowed(ctx) == nil {
 			s.metrics.CacheHits.Inc()
 			return cached, nil
 		}

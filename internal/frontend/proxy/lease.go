@@ -7,6 +7,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"keelson/internal/base/memory"
+	"keelson/internal/frontend/grpcserver"
 )
 
 // leaseService implements etcdserverpb.Lease.
@@ -63,16 +66,21 @@ const maxRenewalBatch = 1024
 // one after another and ends the stream at the first error. Each batch gets a new stream, so an idle
 // client holds no stream and does not notice when a member restarts.
 func (s *leaseService) LeaseKeepAlive(client pb.Lease_LeaseKeepAliveServer) error {
+	grpcserver.KeepWindow(client.Context())
 	ctx, cancel := context.WithCancel(forCluster(client.Context()))
 	defer cancel()
-	requests := make(chan *pb.LeaseKeepAliveRequest, maxRenewalBatch)
+	requests := make(chan int64, maxRenewalBatch)
+	receiveID := func() (int64, error) { // a request may also have unknown fields of any size
+		r, err := client.Recv()
+		return r.GetID(), err
+	}
 	var receiveErr error
 	go func() { // ends with this call
 		defer close(requests)
-		receiveErr = receiveAll(ctx, client.Recv, requests)
+		receiveErr = receiveAll(ctx, receiveID, requests)
 	}()
 	for first := range requests {
-		batch := []*pb.LeaseKeepAliveRequest{first}
+		batch := []int64{first}
 		for len(requests) > 0 && len(batch) < maxRenewalBatch {
 			batch = append(batch, <-requests)
 		}
@@ -84,15 +92,18 @@ func (s *leaseService) LeaseKeepAlive(client pb.Lease_LeaseKeepAliveServer) erro
 }
 
 // renew forwards one batch of renewals and sends the responses to the client.
-func (s *leaseService) renew(
-	ctx context.Context, batch []*pb.LeaseKeepAliveRequest, client pb.Lease_LeaseKeepAliveServer,
-) error {
+// Renewals never wait for memory, because leases would expire meanwhile.
+func (s *leaseService) renew(ctx context.Context, batch []int64, client pb.Lease_LeaseKeepAliveServer) error {
+	const renewalBytes = 2 * structBytes // grpc-go buffers each request and each response separately
+	account, bytes := memory.FromContext(ctx), upstreamStreamBytes+renewalBytes*len(batch)
+	account.Add(memory.Requests, bytes)
+	defer account.Add(memory.Requests, -bytes)
 	cluster, err := s.direct.LeaseKeepAlive(ctx)
 	if err != nil {
 		return err
 	}
-	for _, r := range batch {
-		if cluster.Send(r) != nil {
+	for _, id := range batch {
+		if cluster.Send(&pb.LeaseKeepAliveRequest{ID: id}) != nil {
 			break // Recv returns the reason
 		}
 	}

@@ -21,12 +21,14 @@ type System struct {
 	Args           []string // including the program name
 	Stdout, Stderr io.Writer
 	// Notify reports to the init daemon, if there is one.
-	Notify     func(state string) error
-	FS         vfs.FS
-	Clock      clock.Clock
-	Hostname   func() (string, error)
-	LookupHost func(ctx context.Context, host string) ([]string, error)
-	LookupSRV  func(ctx context.Context, service, proto, name string) (string, []*net.SRV, error)
+	Notify func(state string) error
+	FS     vfs.FS
+	Clock  clock.Clock
+	// LimitMemory is given the value of --memory-limit and returns the limit in effect, like memlimit.Apply.
+	LimitMemory func(limit int64) int64
+	Hostname    func() (string, error)
+	LookupHost  func(ctx context.Context, host string) ([]string, error)
+	LookupSRV   func(ctx context.Context, service, proto, name string) (string, []*net.SRV, error)
 }
 
 // Main runs a command until it fails or ctx ends, and returns the exit code.

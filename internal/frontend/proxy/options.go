@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strconv"
 	"time"
 
 	"github.com/spf13/pflag"
 
+	"keelson/internal/base/memlimit"
 	"keelson/internal/config"
 )
 
@@ -22,6 +24,7 @@ type proxyOptions struct {
 	resolverTTL        int
 	namespace          string
 	dataDir            string
+	memoryLimit        int64 // 0 selects the default
 
 	maxSendBytes, maxRecvBytes       int
 	dialKeepAlive, dialKeepAliveWait time.Duration
@@ -111,6 +114,12 @@ func (o *proxyOptions) register(f *pflag.FlagSet) {
 		math.MaxUint32,
 		"maximum number of concurrent requests per client connection",
 	)
+	f.Var(
+		(*memorySize)(&o.memoryLimit),
+		"memory-limit",
+		"memory that the proxy may use, such as 512MiB (default: the lowest of the cgroup's limit, "+
+			"GOMEMLIMIT and the machine's memory)",
+	)
 	o.registerTLS(f)
 	f.BoolVar(
 		&o.ordering,
@@ -127,6 +136,18 @@ func (o *proxyOptions) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.logging, "experimental-enable-grpc-logging", false, "log every request and response")
 	f.BoolVar(&o.debug, "debug", false, "enable debug logging")
 }
+
+// memorySize is the pflag.Value of --memory-limit.
+type memorySize int64
+
+func (m *memorySize) Set(s string) error {
+	n, err := memlimit.Parse(s)
+	*m = memorySize(n)
+	return err
+}
+
+func (m *memorySize) String() string { return strconv.FormatInt(int64(*m), 10) }
+func (m *memorySize) Type() string   { return "size" }
 
 func (o *proxyOptions) registerTLS(f *pflag.FlagSet) {
 	f.StringVar(&o.cert, "cert", "", "certificate presented to members")

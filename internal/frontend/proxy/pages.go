@@ -16,10 +16,6 @@ import (
 	"go.uber.org/zap"
 )
 
-func isGRPC(r *http.Request) bool {
-	return strings.Contains(r.Header.Get("Content-Type"), "application/grpc")
-}
-
 // pages returns the handler for HTTP.
 func (p *grpcProxy) pages(withPprof bool) http.Handler {
 	mux := http.NewServeMux()
@@ -38,9 +34,6 @@ func (p *grpcProxy) pages(withPprof bool) http.Handler {
 	return mux
 }
 
-// maxMetricsBytes limits the size of a member's metrics page.
-const maxMetricsBytes = 64 << 20
-
 // memberMetrics serves the metrics of one member. The same member is used for every request.
 func (p *grpcProxy) memberMetrics() http.Handler {
 	endpoint := pick(p.client.Endpoints())
@@ -54,28 +47,26 @@ func (p *grpcProxy) memberMetrics() http.Handler {
 			}
 			target = scheme + "://" + target
 		}
-		body, err := fetch(r.Context(), transport, target)
+		response, err := fetch(r.Context(), transport, target)
 		if err != nil {
 			p.lg.Debug("fetching metrics", zap.String("target", target), zap.Error(err))
 			http.Error(w, "Internal server error", http.StatusInternalServerError)
 			return
 		}
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4")
-		_, _ = w.Write(body) // fails only if the client has disconnected
+		defer response.Body.Close()
+		if _, err := io.Copy(w, response.Body); err != nil {
+			panic(http.ErrAbortHandler) // the client must not take a truncated page for a complete one
+		}
 	})
 }
 
-func fetch(ctx context.Context, t http.RoundTripper, target string) ([]byte, error) {
+func fetch(ctx context.Context, t http.RoundTripper, target string) (*http.Response, error) {
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
 		return nil, err
 	}
-	response, err := t.RoundTrip(q)
-	if err != nil {
-		return nil, err
-	}
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxMetricsBytes))
-	return body, errors.Join(err, response.Body.Close())
+	return t.RoundTrip(q)
 }
 
 // healthResponse is the body of the health pages. The fields are encoded in the order listed.

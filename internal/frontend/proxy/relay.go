@@ -3,47 +3,17 @@ package proxy
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"keelson/internal/base/memory"
 )
-
-// bytesMessage is an encoded message.
-type bytesMessage struct{ b []byte }
-
-// codec encodes messages as protobuf, except for forwarded messages, which it passes through as bytes.
-type codec struct{}
-
-// Name is the content subtype.
-func (codec) Name() string { return "proto" }
-
-func (codec) Marshal(v any) ([]byte, error) {
-	switch m := v.(type) {
-	case *bytesMessage:
-		return m.b, nil
-	case proto.Message:
-		return proto.Marshal(m)
-	}
-	return nil, fmt.Errorf("cannot encode %T", v)
-}
-
-func (codec) Unmarshal(b []byte, v any) error {
-	switch m := v.(type) {
-	case *bytesMessage:
-		m.b = append([]byte(nil), b...) // copy, because the caller reuses b
-		return nil
-	case proto.Message:
-		return proto.Unmarshal(b, m)
-	}
-	return fmt.Errorf("cannot decode into %T", v)
-}
 
 // identity is the client metadata that must accompany its requests to the cluster: its token or
 // authorization header, and whether it requires a leader.
@@ -98,6 +68,8 @@ func toStatus(err error) error {
 		return status.Error(known.Code(), known.Error())
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return status.FromContextError(err).Err()
+	case errors.Is(err, memory.ErrClosed):
+		return errClosing()
 	}
 	return err
 }
@@ -127,7 +99,7 @@ func (r relay) describe(service string, unary, streams []string) *grpc.ServiceDe
 func (r relay) unary(method string) grpc.MethodHandler {
 	call := func(ctx context.Context, req any) (any, error) {
 		response := new(bytesMessage)
-		return response, r.conn.Invoke(forCluster(ctx), method, req, response, grpc.ForceCodec(codec{}))
+		return response, r.conn.Invoke(forCluster(ctx), method, req, response, grpc.ForceCodecV2(codec{}))
 	}
 	return func(_ any, ctx context.Context, decode func(any) error, around grpc.UnaryServerInterceptor) (any, error) {
 		req := new(bytesMessage)
@@ -149,7 +121,8 @@ func (r relay) stream(method string) grpc.StreamHandler {
 		}
 		ctx, cancel := context.WithCancel(forCluster(client.Context()))
 		defer cancel()
-		cluster, err := r.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method, grpc.ForceCodec(codec{}))
+		ctx = chargeTo(ctx, memory.FromContext(ctx))
+		cluster, err := r.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
 		if err == nil {
 			err = cluster.SendMsg(req)
 		}

@@ -150,7 +150,8 @@ func command(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	code = Main(t.Context(), System{
 		Args: append([]string{"etcd"}, args...), Stdout: &out, Stderr: &errs,
 		Notify: func(string) error { return nil }, FS: memfs.NewMem(), Clock: fakeclock.New(time.Unix(1, 0)),
-		Hostname: func() (string, error) { return "h", nil },
+		LimitMemory: func(limit int64) int64 { return limit },
+		Hostname:    func() (string, error) { return "h", nil },
 		LookupHost: func(_ context.Context, host string) ([]string, error) {
 			if host == "nowhere" {
 				return nil, errors.New("no such host")
@@ -203,13 +204,14 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// TestFlagsAreEtcds checks that both commands have exactly etcd's flags, types and defaults.
+// TestFlagsAreEtcds checks that both commands have exactly etcd's flags, types and defaults, apart from
+// --memory-limit.
 func TestFlagsAreEtcds(t *testing.T) {
 	facts, err := os.ReadFile(filepath.Join("testdata", "etcd-flags.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]string{}
+	want := map[string]string{"grpc-proxy memory-limit": "size"}
 	for line := range strings.Lines(string(facts)) {
 		if words := strings.SplitN(strings.TrimSpace(line), " ", 3); len(words) == 3 && words[0] != "#" {
 			want[words[0]+" "+words[1]] = words[2]

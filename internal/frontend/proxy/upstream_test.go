@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"slices"
 	"strings"
@@ -84,7 +85,12 @@ func (m *fakeMember) LeaseKeepAlive(s pb.Lease_LeaseKeepAliveServer) error {
 	}
 }
 
-func serveOnLoopback(t *testing.T, s *grpc.Server) (address string) {
+type server interface {
+	Serve(net.Listener) error
+	Stop()
+}
+
+func serveOnLoopback(t *testing.T, s server) (address string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -102,11 +108,21 @@ func proxyToFake(t *testing.T) (*fakeMember, *grpc.ClientConn) {
 	member := grpc.NewServer()
 	pb.RegisterKVServer(member, m)
 	pb.RegisterLeaseServer(member, m)
+	_, address := proxyTo(t, member, clock.Real{})
+	return m, dial(t, address)
+}
+
+// proxyTo starts a member and the smallest possible proxy in front of it, and returns that proxy and its address. The
+// budget runs on the given clock.
+func proxyTo(t *testing.T, member server, budgetClock clock.Clock) (*grpcProxy, string) {
+	t.Helper()
 	p := &grpcProxy{
 		o:   proxyOptions{endpoints: []string{serveOnLoopback(t, member)}},
-		sys: System{Clock: clock.Real{}, Hostname: func() (string, error) { return "h", nil }},
+		sys: System{Clock: budgetClock, Hostname: func() (string, error) { return "h", nil }},
 		ctx: t.Context(), lg: zap.NewNop(), metrics: newMetrics(clock.Real{}),
 	}
+	p.divideMemory(0)
+	p.sys.Clock = clock.Real{}
 	if err := p.connect(); err != nil {
 		t.Fatal(err)
 	}
@@ -114,14 +130,21 @@ func proxyToFake(t *testing.T) (*fakeMember, *grpc.ClientConn) {
 	if err := p.buildServer(); err != nil {
 		t.Fatal(err)
 	}
-	conn, err := grpc.NewClient(serveOnLoopback(t, p.server),
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(8<<20)))
+	t.Cleanup(p.feeds.history.close)
+	return p, serveOnLoopback(t, p.server)
+}
+
+// dial returns a connection whose gRPC library does not read ahead by more than the smallest window.
+func dial(t *testing.T, address string) *grpc.ClientConn {
+	t.Helper()
+	conn, err := grpc.NewClient(address,
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(streamWindowBytes),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	return m, conn
+	return conn
 }
 
 func TestErrorsAreReturnedWithoutRetries(t *testing.T) {
@@ -233,7 +256,7 @@ func TestCallLogOmitsPasswords(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		callLogger{zap.New(core)}.of(t.Context(), "/etcdserverpb.Auth/"+method).request(&bytesMessage{b}, nil)
+		callLogger{zap.New(core)}.of(t.Context(), "/etcdserverpb.Auth/"+method).request(&bytesMessage{b: b}, nil)
 		if got := fmt.Sprint(lines.TakeAll()[0].ContextMap()); strings.Contains(got, "hunter2") {
 			t.Errorf("log line of %s: got %s, want no password", method, got)
 		}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -13,7 +14,9 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
 )
 
 // watchService implements etcdserverpb.Watch. A watcher belongs to a client's stream and to a feed,
@@ -31,6 +34,7 @@ type watchService struct {
 	pb.UnsafeWatchServer
 	kv      clientv3.KV // must ask the cluster every time
 	feeds   *feeds
+	clock   clock.Clock
 	lg      *zap.Logger
 	streams atomic.Uint64 // how many have been opened
 }
@@ -57,8 +61,9 @@ func (s *watchService) Watch(client pb.Watch_WatchServer) error {
 	defer cancel(nil)
 	stream := &watchStream{
 		watchService: s, number: s.streams.Add(1), ctx: ctx, stop: cancel, id: identify(ctx),
-		address: clientAddress(ctx), queue: newStreamQueue(), watchers: map[int64]*watcher{},
+		address: clientAddress(ctx), queue: newStreamQueue(memory.FromContext(ctx)), watchers: map[int64]*watcher{},
 	}
+	defer stream.queue.close()
 	requests := make(chan *pb.WatchRequest)
 	go func() {
 		err := receiveAll(ctx, client.Recv, requests)
@@ -72,10 +77,11 @@ func (s *watchService) Watch(client pb.Watch_WatchServer) error {
 		if err != nil {
 			return toStatus(err)
 		}
-		if err := sendWatchResponse(client, r); err != nil {
+		err = sendWatchResponse(client, r)
+		stream.queue.sent(r)
+		if err != nil {
 			return err
 		}
-		stream.queue.sent(r)
 	}
 }
 
@@ -100,37 +106,39 @@ func receiveAll[T any](ctx context.Context, receive func() (T, error), requests 
 // fragmentBytes limits the events in one fragment. It is the default of --max-request-bytes.
 const fragmentBytes = 3 << 19
 
-// pieceBytes is the size from which a response is split between two revisions. gRPC accepts a message
-// of any size before flow control blocks the sender, so whole responses would hide for too long that
-// a client is not reading.
+// pieceBytes is the size from which a response is split between two revisions, so that a client can
+// process a long history while it arrives.
 const pieceBytes = 128 << 10
 
 // sendWatchResponse sends a response, in pieces if it is large. A revision is split only if the
 // watcher asked for fragments.
 func sendWatchResponse(client pb.Watch_WatchServer, q queuedResponse) error {
-	r := q.response
-	if r.Created || r.Canceled {
-		return client.Send(r)
+	if q.notice != nil {
+		return client.Send(q.notice)
 	}
-	first, size := 0, 0
-	for i, e := range r.Events {
-		n := proto.Size(e)
-		continues := i > first && e.Kv.ModRevision == r.Events[i-1].Kv.ModRevision
+	b := q.batch
+	send := func(first, end int, fragment bool) error {
+		head, err := encode(&pb.WatchResponse{Header: b.header, WatchId: q.watchID, Fragment: fragment})
+		if err != nil {
+			return err
+		}
+		return client.SendMsg(&bytesMessage{head: head.b, b: b.slice(first, end)})
+	}
+	first := int(q.first)
+	for i := first + 1; i < len(b.events); i++ {
+		continues := b.events[i].revision == b.events[i-1].revision
 		limit := pieceBytes
 		if continues {
 			limit = fragmentBytes
 		}
-		if i > first && size+n > limit && (q.mayFragment || !continues) {
-			part := &pb.WatchResponse{Header: r.Header, WatchId: q.watchID, Events: r.Events[first:i]}
-			part.Fragment = continues
-			if err := client.Send(part); err != nil {
+		if len(b.slice(first, i+1)) > limit && (q.mayFragment || !continues) {
+			if err := send(first, i, continues); err != nil {
 				return err
 			}
-			first, size = i, 0
+			first = i
 		}
-		size += n
 	}
-	return client.Send(&pb.WatchResponse{Header: r.Header, WatchId: q.watchID, Events: r.Events[first:]})
+	return send(first, len(b.events), false)
 }
 
 // serve handles requests and resumes paused watchers until the stream ends. It does neither while
@@ -147,14 +155,46 @@ func (s *watchStream) serve(requests <-chan *pb.WatchRequest) {
 		case <-s.queue.changed:
 			w := s.queue.takePaused()
 			if w != nil {
-				s.feeds.resume(w)
+				s.resume(w)
 			}
 		case <-s.ctx.Done():
 		}
 	}
 	for _, w := range s.watchers {
 		s.feeds.remove(w)
+		s.queue.account.Add(memory.Watches, -w.key.watcherBytes())
 	}
+}
+
+// A watcher stays until its client cancels it, so it cannot overdraw the budget as a request does. It checks for
+// memory every memoryInterval instead, and gives up after memoryPatience, which is longer than the budget takes to
+// reset the streams of clients that do not read.
+const (
+	memoryInterval = 100 * time.Millisecond
+	memoryPatience = 30 * time.Second
+)
+
+var errNoWatchMemory = status.Error(codes.ResourceExhausted,
+	"the gRPC proxy has no memory for another watcher; cancel some watchers, or raise its --memory-limit")
+
+// reserve waits until it can charge n bytes, and reports whether it did.
+func (s *watchStream) reserve(n int) bool {
+	for waited := time.Duration(0); !s.queue.account.TryGrow(memory.Watches, n); waited += memoryInterval {
+		if waited >= memoryPatience || !sleep(s.ctx, s.clock, memoryInterval) {
+			return false
+		}
+	}
+	return true
+}
+
+// resume resumes a paused watcher once there is memory for a watch of its own.
+func (s *watchStream) resume(w *watcher) {
+	if !s.reserve(w.key.watchBytes()) {
+		s.stop(errInterrupted)
+		return
+	}
+	defer s.queue.account.Add(memory.Watches, -w.key.watchBytes())
+	s.feeds.resume(w)
 }
 
 func (s *watchStream) handle(r *pb.WatchRequest) {
@@ -209,8 +249,15 @@ func (s *watchStream) create(r *pb.WatchCreateRequest) {
 			noDeletes: slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
 		},
 	}
+	// A feed or a replay charges itself. Its memory is reserved here only to make sure that it is available.
+	if !s.reserve(w.key.watcherBytes() + w.key.watchBytes()) {
+		s.reject(errNoWatchMemory)
+		return
+	}
 	err = s.feeds.add(w, now)
+	s.queue.account.Add(memory.Watches, -w.key.watchBytes())
 	if err != nil {
+		s.queue.account.Add(memory.Watches, -w.key.watcherBytes())
 		s.reject(toStatus(err))
 		return
 	}
@@ -247,8 +294,10 @@ func (s *watchStream) cancel(id int64) {
 		return
 	}
 	delete(s.watchers, id)
+	s.queue.account.Add(memory.Watches, -w.key.watcherBytes())
 	s.lg.Debug("cancel watcher", zap.Int64("watcherId", id))
 	header := s.feeds.remove(w)
+	s.queue.forget(w)
 	if header != nil {
 		s.queue.push(&pb.WatchResponse{Header: header, WatchId: id, Canceled: true})
 	}

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base/memory"
 )
 
 // feedKey is everything that determines what a member sends to a watcher. Only watchers with equal
@@ -23,6 +25,12 @@ type feedKey struct {
 	noPuts, noDeletes bool
 	needsLeader       bool
 }
+
+// watcherBytes returns the approximate cost of a watcher with this key.
+func (k feedKey) watcherBytes() int { return 4*structBytes + len(k.key) + len(k.end) }
+
+// watchBytes returns the approximate cost of a feed or a replay with this key, which is mostly goroutines.
+func (k feedKey) watchBytes() int { return 12<<10 + 3*(len(k.key)+len(k.end)) }
 
 func (k feedKey) options(start int64) []clientv3.OpOption {
 	opts := []clientv3.OpOption{
@@ -66,6 +74,7 @@ type feed struct {
 	// Guarded by feeds.mu.
 	next     int64 // all further events have this revision or a higher one
 	watchers map[*watcher]struct{}
+	payer    *watcher // one of the watchers, whose client is charged for the feed
 }
 
 // replay is a watch in the cluster that serves one watcher until it can join a feed.
@@ -82,7 +91,7 @@ type replay struct {
 //   - History never travels with the feeds. A watcher that needs earlier events gets them from a
 //     replay, on a gRPC stream that belongs to its client and is read only as fast as that client
 //     reads (watchreplay.go).
-//   - A feed never waits for a client. If a client's queue is full, its watcher leaves the feed and
+//   - A feed never waits for a client. If a client has no memory for an event, its watcher leaves the feed and
 //     is resumed with a replay when the queue has drained.
 //   - A feed's error is not passed on, because it may be due to another client's token or to another
 //     watch on the same gRPC stream. Each watcher is resumed with a replay, which uses its own token.
@@ -91,7 +100,7 @@ type replay struct {
 // A watcher neither misses nor repeats a revision, because it only takes events from a feed that is
 // not ahead of it and skips the events that it already has.
 type feeds struct {
-	ctx     context.Context  // ends with the proxy
+	ctx     context.Context  // ends with the proxy, and names the account for the responses of feeds
 	live    clientv3.Watcher // for feeds
 	history *replayPool      // for replays
 	metrics *metrics
@@ -213,16 +222,18 @@ func (f *feeds) watch(ctx context.Context, cluster clientv3.Watcher, w *watcher,
 
 // follow calls the deliver function for each response of a watch. It then calls the end function with the
 // response that ended the watch, or with the zero value if there was none. It holds f.mu during both calls.
-func (f *feeds) follow(u upstreamWatch, deliver, end func(*clientv3.WatchResponse)) {
-	for ended := false; !ended; {
+func (f *feeds) follow(u upstreamWatch, deliver func(*batch), end func(*clientv3.WatchResponse)) {
+	for {
 		r, open := <-u.responses
-		ended = !open || r.Err() != nil
-		f.mu.Lock()
-		if ended {
+		if !open || r.Err() != nil {
+			f.mu.Lock()
 			end(&r)
-		} else {
-			deliver(&r)
+			f.mu.Unlock()
+			return
 		}
+		b := newBatch(&r)
+		f.mu.Lock()
+		deliver(b)
 		f.mu.Unlock()
 	}
 }
@@ -251,35 +262,15 @@ func (f *feeds) openFeed(w *watcher, now *pb.ResponseHeader) (joined bool) {
 		f.closeLocked(d)
 		return joined
 	}
-	deliver := func(r *clientv3.WatchResponse) { f.broadcastLocked(d, newBatch(r)) }
+	deliver := func(b *batch) { f.broadcastLocked(d, b) }
 	end := func(r *clientv3.WatchResponse) { f.feedEndedLocked(d, r.Err()) }
 	f.running.Go(func() { f.follow(u, deliver, end) })
 	return joined
 }
 
-// batch is a member's response with events, or a progress notification.
-type batch struct {
-	*pb.WatchResponse
-	next  int64 // the first revision that the batch does not cover
-	bytes int   // approximate memory use
-}
-
-func newBatch(r *clientv3.WatchResponse) batch {
-	b := batch{
-		WatchResponse: &pb.WatchResponse{Header: r.Header, Events: r.Events},
-		next:          r.Header.GetRevision() + 1,
-		bytes:         responseBytes,
-	}
-	for _, e := range r.Events {
-		// The header of a response with events says nothing about the events that are still to come.
-		b.next = e.Kv.ModRevision + 1
-		b.bytes += responseBytes + len(e.Kv.Key) + len(e.Kv.Value) + len(e.PrevKv.GetValue())
-	}
-	return b
-}
-
 // broadcastLocked passes a batch to the watchers of a feed.
-func (f *feeds) broadcastLocked(d *feed, b batch) {
+func (f *feeds) broadcastLocked(d *feed, b *batch) {
+	b.bytes += 8 * len(d.watchers) // for batch.holders
 	d.next = max(d.next, b.next)
 	if len(d.watchers) > 1 {
 		f.metrics.Events.Add(float64(len(d.watchers) - 1))
@@ -290,13 +281,14 @@ func (f *feeds) broadcastLocked(d *feed, b batch) {
 			if w.stream.queue.replayGate() != nil { // the watcher will not catch up soon
 				f.detachLocked(w)
 			}
-		case !w.stream.queue.full():
+		case b.next <= w.next && len(b.events) > 0: // the watcher has these events already
+		case w.stream.queue.admits(b):
 			w.deliverLocked(b)
-		case len(b.Events) == 0: // a client that is not reading can do without a progress notification
+		case len(b.events) == 0: // a client that is not reading can do without a progress notification
 			w.next = max(w.next, b.next)
 		default:
 			// The watcher has missed nothing before this batch, so it needs no older history.
-			w.next = max(w.next, b.Events[0].Kv.ModRevision)
+			w.next = max(w.next, b.events[0].revision)
 			f.detachLocked(w)
 			w.resumeLaterLocked()
 		}
@@ -304,19 +296,12 @@ func (f *feeds) broadcastLocked(d *feed, b batch) {
 }
 
 // deliverLocked queues the part of a batch that is new to the watcher.
-func (w *watcher) deliverLocked(b batch) {
-	events := b.Events
-	for len(events) > 0 && events[0].Kv.ModRevision < w.next {
-		events = events[1:]
-	}
-	wantsProgress := len(b.Events) == 0 && w.progress && b.next >= w.next
-	if len(events) > 0 || wantsProgress {
-		r := b.WatchResponse
-		if len(events) < len(b.Events) {
-			r = &pb.WatchResponse{Header: b.Header, Events: events}
-		}
-		w.stream.queue.add(queuedResponse{response: r, watchID: w.id, mayFragment: w.fragment}, b.bytes)
-		w.header = b.Header
+func (w *watcher) deliverLocked(b *batch) {
+	first := b.search(w.next)
+	wantsProgress := len(b.events) == 0 && w.progress && b.next >= w.next
+	if first < len(b.events) || wantsProgress {
+		w.stream.queue.add(queuedResponse{batch: b, first: int32(first), watchID: w.id, mayFragment: w.fragment})
+		w.header = b.header
 	}
 	w.next = max(w.next, b.next)
 }
@@ -358,9 +343,9 @@ func (f *feeds) openReplay(w *watcher, now *pb.ResponseHeader) error {
 	}
 	w.replay = p
 	f.catchUpLocked(w)
-	deliver := func(r *clientv3.WatchResponse) {
+	deliver := func(b *batch) {
 		if w.replay == p {
-			w.deliverLocked(newBatch(r))
+			w.deliverLocked(b)
 			f.catchUpLocked(w)
 		}
 	}
@@ -369,7 +354,9 @@ func (f *feeds) openReplay(w *watcher, now *pb.ResponseHeader) error {
 			f.replayEndedLocked(w, r)
 		}
 	}
+	w.stream.queue.account.Add(memory.Watches, w.key.watchBytes())
 	f.running.Go(func() {
+		defer w.stream.queue.account.Add(memory.Watches, -w.key.watchBytes())
 		defer release()
 		f.follow(u, deliver, end)
 	})
@@ -437,6 +424,9 @@ func (f *feeds) attachLocked(w *watcher, d *feed) {
 	}
 	d.watchers[w] = struct{}{}
 	w.feed = d
+	if d.payer == nil {
+		d.chargeLocked(w)
+	}
 	if len(d.watchers) > 1 {
 		f.metrics.Watchers.Inc()
 	}
@@ -447,11 +437,24 @@ func (f *feeds) detachLocked(w *watcher) {
 	d := w.feed
 	w.feed = nil
 	delete(d.watchers, w)
+	if d.payer == w {
+		w.stream.queue.account.Add(memory.Watches, -d.key.watchBytes())
+		d.payer = nil
+		for other := range d.watchers {
+			d.chargeLocked(other)
+			break
+		}
+	}
 	if len(d.watchers) > 0 {
 		f.metrics.Watchers.Dec()
 		return
 	}
 	f.closeLocked(d)
+}
+
+func (d *feed) chargeLocked(w *watcher) {
+	d.payer = w
+	w.stream.queue.account.Add(memory.Watches, d.key.watchBytes())
 }
 
 func (f *feeds) closeLocked(d *feed) {

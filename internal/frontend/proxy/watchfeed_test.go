@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -22,6 +23,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
 )
 
 // fakeCluster stands in for the cluster behind a watchService. The test sends the events. Its
@@ -31,6 +33,7 @@ type fakeCluster struct {
 	clientv3.KV
 	t       *testing.T
 	service *watchService
+	budget  *memory.Budget
 
 	mu       sync.Mutex
 	revision int64
@@ -46,6 +49,9 @@ type clusterWatch struct {
 	out   chan clientv3.WatchResponse
 }
 
+// clientMemoryBytes is the budget of the proxy in front of a fakeCluster.
+const clientMemoryBytes = 16 << 20
+
 // withCluster runs a test against a cluster at revision 100.
 func withCluster(t *testing.T, test func(*testing.T, *fakeCluster)) {
 	m := newMetrics(clock.Real{})
@@ -53,6 +59,8 @@ func withCluster(t *testing.T, test func(*testing.T, *fakeCluster)) {
 		c := &fakeCluster{t: t, revision: 100}
 		history := newReplayPool(func() (clientv3.Watcher, io.Closer, error) { return c, nil, nil })
 		c.service = &watchService{kv: c, feeds: newFeeds(t.Context(), c, history, m, zap.NewNop()), lg: zap.NewNop()}
+		c.service.clock = clock.Real{}
+		c.budget = memory.New(memory.Config{Total: clientMemoryBytes, Clock: clock.Real{}})
 		test(t, c)
 	})
 }
@@ -146,6 +154,7 @@ type watchClient struct {
 	grpc.ServerStream
 	t         *testing.T
 	ctx       context.Context
+	account   *memory.Account
 	leave     context.CancelFunc
 	requests  chan *pb.WatchRequest
 	responses chan *pb.WatchResponse
@@ -172,13 +181,22 @@ func (w *watchClient) Send(r *pb.WatchResponse) error {
 	}
 }
 
+func (w *watchClient) SendMsg(m any) error {
+	encoded, r := m.(*bytesMessage), new(pb.WatchResponse)
+	if err := decode(slices.Concat(encoded.head, encoded.b), r); err != nil {
+		return err
+	}
+	return w.Send(r)
+}
+
 // watch opens a stream with one watcher and reads its "created" response. The md arguments are metadata
 // key-value pairs.
 func (c *fakeCluster) watch(r *pb.WatchCreateRequest, md ...string) *watchClient {
 	c.t.Helper()
 	ctx, cancel := context.WithCancel(metadata.NewIncomingContext(c.t.Context(), metadata.Pairs(md...)))
+	account := c.budget.Open("host", 0, nil)
 	w := &watchClient{
-		t: c.t, ctx: ctx, leave: cancel,
+		t: c.t, ctx: memory.NewContext(ctx, account), account: account, leave: cancel,
 		requests: make(chan *pb.WatchRequest), responses: make(chan *pb.WatchResponse), ended: make(chan error, 1),
 	}
 	go func() { w.ended <- c.service.Watch(w) }()
@@ -271,17 +289,59 @@ func TestReplayHandsOverToANewFeed(t *testing.T) {
 	})
 }
 
-// A feed stops queuing for a client after a number of bytes, however few responses that is.
-func TestLargeEventsFillTheQueue(t *testing.T) {
+// A feed does not queue an event that the client has no memory for. A replay fetches it, and waits for memory.
+func TestHugeEventIsLeftToAReplay(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster) {
-		c.watch(from(0))
-		feed := c.open(0)[0]
-		value := make([]byte, streamQueueBytes)
-		for _, revision := range []int64{101, 102} {
-			event := &mvccpb.Event{Kv: &mvccpb.KeyValue{ModRevision: revision, Value: value}}
-			feed.respond(clientv3.WatchResponse{Events: []*mvccpb.Event{event}})
+		client := c.watch(from(0))
+		c.change(func() { c.revision = 101 })
+		event := &mvccpb.Event{Kv: &mvccpb.KeyValue{ModRevision: 101, Value: make([]byte, clientMemoryBytes)}}
+		c.open(0)[0].respond(clientv3.WatchResponse{Events: []*mvccpb.Event{event}})
+		client.expect("")
+		c.open(101)
+	})
+}
+
+// An event is charged once, and in the end to the client that does not read it.
+func TestEventIsChargedToTheClientThatPinsIt(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		var clients []*watchClient
+		for range 50 { // together they could not pay for a copy each
+			clients = append(clients, c.watch(from(0)))
 		}
-		c.open()
+		held := func() int64 { return c.budget.Stats().ByPurpose[memory.Watches] }
+		c.open(0)[0].sendLarge(101)
+		if got := held() / largeValueBytes; got != 1 {
+			t.Errorf("the event is charged %d times, want once", got)
+		}
+		for _, client := range clients[1:] {
+			client.expect("101")
+		}
+		if got := clients[0].account.Held(); got < largeValueBytes {
+			t.Errorf("the client that does not read is charged %d bytes, want at least %d", got, largeValueBytes)
+		}
+		for _, client := range clients {
+			client.leave()
+		}
+		synctest.Wait()
+		if got := held(); got != 0 {
+			t.Errorf("after all clients have left, %d bytes are charged, want 0", got)
+		}
+	})
+}
+
+func TestWatcherWaitsForMemory(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		client := c.watch(from(0))
+		create := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: from(0)}}
+		client.account.Add(memory.Responses, clientMemoryBytes)
+		client.requests <- create
+		time.Sleep(memoryPatience + memoryInterval)
+		client.expect("canceled@0")
+		client.requests <- create
+		client.expect("")
+		client.account.Add(memory.Responses, -clientMemoryBytes)
+		time.Sleep(memoryInterval)
+		client.expect("created")
 	})
 }
 
@@ -397,21 +457,21 @@ func TestSlowClientPausesAndCatchesUp(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster) {
 		slow, fast := c.watch(from(0)), c.watch(from(0))
 		feed := c.open(0)[0]
-		const buffered = streamQueueBytes / largeValueBytes
-		const last = 100 + buffered + 2
+		const last = 100 + clientMemoryBytes/largeValueBytes
 		for rev := int64(101); rev <= last && !t.Failed(); rev++ {
 			feed.sendLarge(rev)
 			fast.expect(fmt.Sprint(rev))
 		}
 		c.change(func() { c.revision = last })
 		c.open(0)
-		if got := len(slow.read()); got != buffered {
-			t.Fatalf("the slow client received %d buffered responses, want %d", got, buffered)
+		missed := int64(101 + len(slow.read()))
+		if missed == 101 || missed > last {
+			t.Fatalf("the slow client received the events before %d, want some but not all up to %d", missed, last)
 		}
-		c.open(0, last-1)[1].send(last, last-1, last)
+		c.open(0, missed)[1].send(last, missed, last)
 		c.open(0)
 		feed.send(last+1, last+1)
-		slow.expect(fmt.Sprint(last-1, last, last+1))
+		slow.expect(fmt.Sprint(missed, last, last+1))
 	})
 }
 
@@ -475,13 +535,13 @@ func TestPausedWatcherResumesAtItsFirstMissedEvent(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster) {
 		client := c.watch(from(0))
 		feed := c.open(0)[0]
-		for rev := range int64(streamQueueBytes / largeValueBytes) {
-			feed.sendLarge(101 + rev)
-		}
+		feed.sendLarge(101)
+		client.account.Add(memory.Responses, clientMemoryBytes)
 		feed.send(400) // a progress notification
 		c.open(0)
 		feed.send(500, 500)
 		c.change(func() { c.revision = 500 })
+		client.account.Add(memory.Responses, -clientMemoryBytes)
 		client.read()
 		c.open(500)
 	})

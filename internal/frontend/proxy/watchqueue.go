@@ -2,49 +2,75 @@ package proxy
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"keelson/internal/base/memory"
 )
 
-// A client's queue holds streamQueueBytes. Beyond that, watchers leave their feeds and later catch up
-// from the cluster's history. Events that several watchers of the stream share count only once, because
-// one write may produce a response for each of thousands of watchers.
-//
-// Replays wait as soon as the queue holds replayQueueBytes, because waiting costs them nothing. The
-// responses that are already on their way from a member may exceed either limit.
 const (
-	streamQueueBytes = 16 << 20
-	replayQueueBytes = 256 << 10
+	// A queue is short while it holds less than shortQueueBytes. Replays wait for that, because waiting costs them
+	// nothing. Feeds cannot wait, so they add to a longer queue for as long as the client's account has memory. After
+	// that, watchers leave their feeds and later catch up from the cluster's history.
+	shortQueueBytes = 64 << 10
 
-	entryBytes    = 24  // the size of a queuedResponse
-	responseBytes = 256 // the approximate size of a decoded response or event, without keys and values
+	entryBytes = 64 // the size of a queuedResponse, with the spare capacity of the queue
 )
 
-// queuedResponse is a response that waits to be sent.
+// queuedResponse is a response that waits to be sent. Either notice or batch is set.
 type queuedResponse struct {
-	// A response with events or progress is shared by the watchers of a feed. It is sent with this entry's watchID.
-	response    *pb.WatchResponse
-	watchID     int64
-	bytes       int32 // what the entry counts toward the queue's size
+	notice *pb.WatchResponse // a "created" or "canceled" response
+	batch  *batch
+	// prepaid, if not nil, is the memory that was reserved for the batch before it was received.
+	prepaid *memory.Reservation
+
+	watchID int64
+	first   int32 // index of the batch's first event to send
+	// The last of consecutive entries of one batch holds that batch for them all, because one write may produce a
+	// response for each of thousands of watchers. The holder field is that entry's result of batch.hold.
+	holder      int32
+	holds       bool
 	mayFragment bool
+}
+
+// prepaidHolder is the holder of an entry whose batch is prepaid, and which therefore does not call batch.hold.
+const prepaidHolder = -1
+
+// ownBytes returns the memory of the entry without its batch.
+func (r queuedResponse) ownBytes() int {
+	if r.notice != nil {
+		return entryBytes + 2*structBytes
+	}
+	return entryBytes
 }
 
 // streamQueue holds the responses for one client stream, and its watchers that wait to be resumed.
 // Adding to it never blocks.
 type streamQueue struct {
+	account *memory.Account
 	ready   chan struct{} // tells the sender that there is a response
-	changed chan struct{} // tells the stream that the queue has drained or that a watcher has paused
+	changed chan struct{} // tells the stream that the queue has become short or that a watcher has paused
 
 	mu      sync.Mutex
 	waiting []queuedResponse
 	paused  []*watcher
-	bytes   int           // total size of the waiting responses and the response being sent
+	bytes   int           // what the waiting responses and the response being sent keep in memory
 	gate    chan struct{} // see replayGate
+	arrival *arrival      // may be nil
+	closed  bool
 }
 
-func newStreamQueue() *streamQueue {
-	return &streamQueue{ready: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+// arrival is a large response of a replay that is on its way through clientv3, which is recognized by its header.
+type arrival struct {
+	header *pb.ResponseHeader
+	memory *memory.Reservation
+	queued chan struct{} // closed when the queue has taken over the memory
+}
+
+func newStreamQueue(account *memory.Account) *streamQueue {
+	return &streamQueue{account: account, ready: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 }
 
 func signal(c chan struct{}) {
@@ -54,42 +80,94 @@ func signal(c chan struct{}) {
 	}
 }
 
-// full reports whether the client must read before feeds add to the queue, and before the stream does
-// more work for it.
+// full reports whether the client must read before the stream does more work for it.
 func (q *streamQueue) full() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.bytes >= streamQueueBytes
+	return q.replayGate() != nil && q.account.Pressure() != memory.None
 }
 
-// replayGate returns nil if replays may go on, and otherwise a channel that is closed when they may.
+// replayGate returns nil if the queue is short, and otherwise a channel that is closed when it is short again.
 func (q *streamQueue) replayGate() <-chan struct{} {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.gate
 }
 
-// add adds a response of the given size in bytes, even to a full queue.
-func (q *streamQueue) add(r queuedResponse, size int) {
+// admits reports whether there is memory to add a batch from a feed.
+func (q *streamQueue) admits(b *batch) bool {
+	n := b.unpaidBytes()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	r.bytes = entryBytes
-	if n := len(q.waiting); n == 0 || q.waiting[n-1].response != r.response {
-		r.bytes += int32(min(size, streamQueueBytes)) // a larger response fills the queue all the same
+	return q.bytes+n < shortQueueBytes || q.lastLocked(b) != nil || q.account.Fits(n)
+}
+
+// lastLocked returns the last entry if it belongs to the given batch, or else nil.
+func (q *streamQueue) lastLocked(b *batch) *queuedResponse {
+	if n := len(q.waiting); n > 0 && q.waiting[n-1].batch == b {
+		return &q.waiting[n-1]
+	}
+	return nil
+}
+
+// add adds a response, even to a full queue.
+func (q *streamQueue) add(r queuedResponse) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed {
+		return
+	}
+	if r.batch != nil {
+		q.holdLocked(&r)
 	}
 	q.waiting = append(q.waiting, r)
-	q.bytes += int(r.bytes)
-	if q.bytes >= replayQueueBytes && q.gate == nil {
+	q.bytes += r.ownBytes()
+	q.account.Add(memory.Watches, r.ownBytes())
+	if q.bytes >= shortQueueBytes && q.gate == nil {
 		q.gate = make(chan struct{})
 	}
 	signal(q.ready)
 }
 
+// holdLocked makes a new entry hold its batch.
+func (q *streamQueue) holdLocked(r *queuedResponse) {
+	r.holds = true
+	if last := q.lastLocked(r.batch); last != nil {
+		r.holder, r.prepaid = last.holder, last.prepaid
+		last.holds, last.prepaid = false, nil
+		return
+	}
+	q.bytes += r.batch.bytes
+	if a := q.arrival; a != nil && a.header == r.batch.header {
+		r.holder, r.prepaid, q.arrival = prepaidHolder, a.memory, nil
+		close(a.queued)
+		return
+	}
+	r.holder = int32(r.batch.hold(q))
+}
+
+// expect announces a large response of a replay, whose memory the queue takes over if the response is added.
+// The caller must call the returned function when it no longer expects that.
+func (q *streamQueue) expect(header *pb.ResponseHeader, r *memory.Reservation) (queued <-chan struct{}, done func()) {
+	a := &arrival{header: header, memory: r, queued: make(chan struct{})}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.arrival = a
+	return a.queued, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if q.arrival == a {
+			q.arrival = nil
+		}
+		select {
+		case <-a.queued:
+		default:
+			r.Close()
+		}
+	}
+}
+
 // push adds a "created" or "canceled" response. There are at most two for each request, and the
 // stream takes no requests while its queue is full. push takes ownership of r.
-func (q *streamQueue) push(r *pb.WatchResponse) {
-	q.add(queuedResponse{response: r}, responseBytes)
-}
+func (q *streamQueue) push(r *pb.WatchResponse) { q.add(queuedResponse{notice: r}) }
 
 // resumeLater hands a watcher that needs a replay or a feed back to its stream.
 func (q *streamQueue) resumeLater(w *watcher) {
@@ -99,11 +177,18 @@ func (q *streamQueue) resumeLater(w *watcher) {
 	signal(q.changed)
 }
 
-// takePaused returns the next watcher to resume, or nil if there is none or the queue is full.
+// forget takes a canceled watcher off the list of watchers to resume, because that watcher is no longer charged.
+func (q *streamQueue) forget(w *watcher) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.paused = slices.DeleteFunc(q.paused, func(paused *watcher) bool { return paused == w })
+}
+
+// takePaused returns the next watcher to resume, or nil if there is none or the queue is not short.
 func (q *streamQueue) takePaused() *watcher {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.paused) == 0 || q.bytes >= streamQueueBytes {
+	if len(q.paused) == 0 || q.gate != nil {
 		return nil
 	}
 	w := q.paused[0]
@@ -139,19 +224,45 @@ func (q *streamQueue) pop() (queuedResponse, bool) {
 	r := q.waiting[0]
 	q.waiting[0] = queuedResponse{}
 	q.waiting = q.waiting[1:]
+	if len(q.waiting) == 0 {
+		q.waiting = nil // the array of a long backlog is no longer charged
+	}
 	return r, true
 }
 
-// sent releases the bytes of a response that was returned by the next method.
+// sent releases the memory of a response that was returned by the next method.
 func (q *streamQueue) sent(r queuedResponse) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.bytes -= int(r.bytes)
-	if q.bytes < replayQueueBytes && q.gate != nil {
+	q.releaseLocked(r)
+	if q.bytes < shortQueueBytes && q.gate != nil {
 		close(q.gate)
 		q.gate = nil
-	}
-	if q.bytes < streamQueueBytes/2 && q.bytes+int(r.bytes) >= streamQueueBytes/2 {
 		signal(q.changed)
 	}
+}
+
+func (q *streamQueue) releaseLocked(r queuedResponse) {
+	q.bytes -= r.ownBytes()
+	q.account.Add(memory.Watches, -r.ownBytes())
+	if !r.holds {
+		return
+	}
+	q.bytes -= r.batch.bytes
+	if r.holder == prepaidHolder {
+		r.prepaid.Close()
+	} else {
+		r.batch.release(int(r.holder))
+	}
+}
+
+// close drops the waiting responses and all that are added later.
+func (q *streamQueue) close() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.closed = true
+	for _, r := range q.waiting {
+		q.releaseLocked(r)
+	}
+	q.waiting = nil
 }

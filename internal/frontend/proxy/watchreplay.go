@@ -7,14 +7,14 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
 )
 
 // replayConnections limits the connections to each member that carry replays.
@@ -128,42 +128,7 @@ type readerKey struct{}
 // replayContext returns the context for a replay of one of the stream's watchers.
 func (s *watchStream) replayContext(ctx context.Context) context.Context {
 	ctx = metadata.AppendToOutgoingContext(s.id.outgoing(ctx), streamMetadataKey, strconv.FormatUint(s.number, 10))
-	return context.WithValue(ctx, readerKey{}, s)
-}
-
-// Flow control windows of the connections for replays. They are fixed, because gRPC would otherwise
-// grow them until each stream that is not being read buffers 16 MiB. The connection's window is
-// replenished whether or not streams are read, so a stalled stream does not block the others.
-const (
-	replayStreamWindow = 256 << 10
-	replayConnWindow   = 4 << 20
-)
-
-// replayOptions returns the additional options of a connection for replays.
-func replayOptions(c clock.Clock) []grpc.DialOption {
-	pace := func(
-		ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
-		open grpc.Streamer, opts ...grpc.CallOption,
-	) (grpc.ClientStream, error) {
-		reader, ok := ctx.Value(readerKey{}).(*watchStream)
-		if !ok {
-			return open(ctx, desc, conn, method, opts...)
-		}
-		streamCtx, cancel := context.WithCancel(ctx)
-		// clientv3 does not always close a stream after its last watch, so end it when the client's stream ends.
-		forget := context.AfterFunc(reader.ctx, cancel)
-		context.AfterFunc(streamCtx, func() { forget() })
-		stream, err := open(streamCtx, desc, conn, method, opts...)
-		if err != nil {
-			cancel()
-			return nil, err
-		}
-		return &pacedStream{ClientStream: stream, ctx: ctx, cancel: cancel, reader: reader, clock: c}, nil
-	}
-	return []grpc.DialOption{
-		grpc.WithChainStreamInterceptor(pace),
-		grpc.WithStaticStreamWindowSize(replayStreamWindow), grpc.WithStaticConnWindowSize(replayConnWindow),
-	}
+	return context.WithValue(chargeTo(ctx, s.queue.account), readerKey{}, s)
 }
 
 // replayStallTime is how long a gRPC stream of replays stays open while its client is not reading.
@@ -175,33 +140,75 @@ var errReplayStalled = status.Error(codes.Unavailable, "the stream was closed wh
 // pacedStream is a gRPC stream of replays that receives only while its client keeps up. clientv3
 // reads eagerly and buffers without a limit, so back-pressure has to be applied underneath it.
 type pacedStream struct {
-	grpc.ClientStream
-	ctx    context.Context    // clientv3's context, which the cancel field does not cancel
-	cancel context.CancelFunc // closes the stream
+	*chargedStream
+	ctx    context.Context // clientv3's context, which outlives the stream
 	reader *watchStream
-	clock  clock.Clock
+
+	// These are the results of streamQueue.expect if the last response was large, and nil otherwise.
+	queued <-chan struct{}
+	forget func()
 }
 
-// RecvMsg waits for the client and then receives a response.
+func newPacedStream(ctx context.Context, s *chargedStream, reader *watchStream) *pacedStream {
+	// clientv3 does not always close a stream after its last watch, so end it when the client's stream ends.
+	stop := context.AfterFunc(reader.ctx, s.cancel)
+	context.AfterFunc(s.ctx, func() { stop() })
+	return &pacedStream{chargedStream: s, ctx: ctx, reader: reader}
+}
+
+// RecvMsg waits for the client and then receives a response. It passes the memory of a large response on to the
+// client's queue, because that memory may be an overdraft, which must last until the client has read the response.
 func (s *pacedStream) RecvMsg(m any) error {
-	err := s.awaitReader()
-	if err == nil {
-		err = s.ClientStream.RecvMsg(m)
-	}
-	if err != nil {
+	s.awaitQueued()
+	if err := s.awaitReader(); err != nil {
 		s.cancel()
+		return err
 	}
-	return err
+	if err := s.chargedStream.RecvMsg(m); err != nil {
+		return err
+	}
+	if r, ok := m.(*pb.WatchResponse); ok && s.wasLarge {
+		queued, done := s.reader.queue.expect(r.Header, s.swap(nil))
+		// clientv3 does not call RecvMsg again after its last watch has ended.
+		stop := context.AfterFunc(s.chargedStream.ctx, done)
+		s.queued = queued
+		s.forget = func() {
+			stop()
+			done()
+		}
+	}
+	return nil
 }
 
-// awaitReader waits until the client's queue has space. If that takes too long, it closes the stream, so
+// handoverTime is how long a response may take to pass through clientv3, which silently drops the responses of
+// canceled watches. A response that takes longer is charged anew when it is queued.
+const handoverTime = 100 * time.Millisecond
+
+// awaitQueued waits until the last response has reached the client's queue, if that response was large.
+func (s *pacedStream) awaitQueued() {
+	if s.queued == nil {
+		return
+	}
+	dropped := s.upstream.clock.NewTimer(handoverTime)
+	defer dropped.Stop()
+	select {
+	case <-s.queued:
+	case <-dropped.C():
+	}
+	s.forget()
+	s.queued, s.forget = nil, nil
+}
+
+// awaitReader waits until the client's queue is short. If that takes too long, it closes the stream, so
 // that the member does not hold memory for this stream that other clients' replays may need.
 func (s *pacedStream) awaitReader() (err error) {
 	gate := s.reader.queue.replayGate()
 	if gate == nil {
 		return nil
 	}
-	stalled := s.clock.NewTimer(replayStallTime)
+	s.account.Add(memory.Responses, streamWindowBytes)
+	defer s.account.Add(memory.Responses, -streamWindowBytes)
+	stalled := s.upstream.clock.NewTimer(replayStallTime)
 	defer stalled.Stop()
 	for {
 		select {
