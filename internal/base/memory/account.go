@@ -138,6 +138,7 @@ func (a *Account) Close() {
 		}
 		if a.isOverdrawnLocked(s) {
 			b.mu.overdraft[s] = overdraft{}
+			b.signal()
 		}
 	}
 	a.leaveLocked()
@@ -255,6 +256,9 @@ func (a *Account) payLocked(paid int64) {
 		a.budget.mu.evicting += more
 	}
 	a.budget.changedLocked()
+	if more < 0 && len(a.budget.mu.waiting) > 0 {
+		a.budget.signal()
+	}
 }
 
 type (

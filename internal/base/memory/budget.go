@@ -77,8 +77,8 @@ type client struct {
 // overdraft is the memory that one request holds beyond the budget. It is not part of the budget's used bytes,
 // because one huge request would then put every other client under pressure.
 type overdraft struct {
-	request *Reservation // nil if no request is overdrawn
-	bytes   int64
+	request *Reservation   // nil if no request is overdrawn
+	parts   []*Reservation // the reservations of that request that hold overdrawn bytes
 }
 
 // New returns a Budget without accounts.
@@ -105,6 +105,7 @@ func (b *Budget) SetTotal(bytes int64) {
 	defer b.mu.Unlock()
 	b.total.Store(bytes)
 	b.changedLocked()
+	b.signal()
 }
 
 // IsTight reports whether any account may be under pressure. It takes no lock. A cache that belongs to no client
@@ -147,7 +148,7 @@ func (b *Budget) changedLocked() {
 		close(b.mu.admitting)
 		b.mu.admitting = nil
 	}
-	if len(b.mu.waiting) > 0 || b.mu.used > percent(total, highPercent) {
+	if b.mu.used > percent(total, highPercent) {
 		b.signal()
 	}
 }

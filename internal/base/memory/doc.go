@@ -28,6 +28,7 @@
 // Requests that hold memory and need more could wait for each other forever. Therefore one request at a time may
 // overdraw the budget by any amount. Each waiting request gets that turn eventually, smallest client first.
 // Requests that are still arriving take turns of their own (ReserveArrival).
+// The turn ends when the overdrawn bytes are released, or as soon as they fit into the budget.
 //
 // # Concurrency
 //

@@ -165,11 +165,16 @@ func (b *Budget) mustEvict() bool {
 // grant gives memory to the waiters of a stage that may have it now, and returns their callbacks. If some are left and
 // no request of that stage is overdrawn, the first of them overdraws the budget.
 func (b *Budget) grant(s stage) (callbacks []func()) {
+	now := b.cfg.Clock.Now()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	accounts := slices.DeleteFunc(slices.Collect(maps.Keys(b.mu.waiting)), func(a *Account) bool {
 		return a.waiters[s].Len() == 0
 	})
+	if len(accounts) == 0 {
+		return nil
+	}
+	b.settleOverdraftLocked(s, now)
 	slices.SortFunc(accounts, func(x, y *Account) int {
 		return cmp.Or(
 			cmp.Compare(x.client.paid, y.client.paid),

@@ -4,6 +4,8 @@ import (
 	"container/list"
 	"context"
 	"errors"
+	"slices"
+	"time"
 )
 
 // ErrClosed is returned by Grow if the reservation or its account is closed.
@@ -21,7 +23,8 @@ type Reservation struct {
 	// Guarded by Budget.mu.
 	held      int64 // not counting the overdrawn bytes
 	overdrawn int64
-	waiter    *waiter // nil unless the reservation is waiting
+	settleAt  time.Time // see LimitOverdraft; zero if there is no limit
+	waiter    *waiter   // nil unless the reservation is waiting
 	closed    bool
 }
 
@@ -56,7 +59,8 @@ func (a *Account) Reserve(p Purpose) *Reservation {
 }
 
 // ReserveArrival is like Reserve, for a request that is still arriving and whose size is limited. One such request may
-// overdraw the budget in addition to one that is being served. Close the reservation before the request is served.
+// overdraw the budget in addition to one that is being served. If the request keeps the reservation while it is
+// served, call LimitOverdraft.
 func (a *Account) ReserveArrival() *Reservation {
 	r := a.Reserve(Requests)
 	if r != nil {
@@ -150,6 +154,19 @@ func (r *Reservation) GrowLater(n int, granted func()) bool {
 	return false
 }
 
+// LimitOverdraft is for a request that has its memory and may now wait for anything, such as a lock. If the
+// reservation still overdraws the budget after the given time, and others wait, those bytes become an ordinary charge.
+func (r *Reservation) LimitOverdraft(d time.Duration) {
+	if r == nil {
+		return
+	}
+	b := r.account.budget
+	at := b.cfg.Clock.Now().Add(d)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	r.settleAt = at
+}
+
 // Add adds n bytes whatever the pressure; see Account.Add. If n is negative, it releases that many bytes, or
 // all that the reservation holds if that is less.
 func (r *Reservation) Add(n int) {
@@ -190,6 +207,7 @@ func (r *Reservation) isClosedLocked() bool { return r.closed || r.account.clien
 func (r *Reservation) tryGrowLocked(n int64) bool {
 	b := r.account.budget
 	switch {
+	case n == 0: // an empty overdraft would never be repaid
 	case r.account.pressureLocked(n) == None:
 		r.addLocked(n)
 	case b.mu.overdraft[r.stage].request == r.request:
@@ -209,26 +227,48 @@ func (r *Reservation) addLocked(n int64) {
 func (r *Reservation) overdrawLocked(n int64) {
 	o := &r.account.budget.mu.overdraft[r.stage]
 	o.request = r.request
-	o.bytes += n
+	if r.overdrawn == 0 {
+		o.parts = append(o.parts, r)
+	}
 	r.overdrawn += n
 	r.account.byPurpose[r.purpose].Add(n)
 }
 
 // releaseLocked releases up to n bytes. The overdrawn bytes go first, so that the next request gets its turn.
 func (r *Reservation) releaseLocked(n int64) {
-	b := r.account.budget
 	repaid := min(n, r.overdrawn)
-	r.overdrawn -= repaid
-	r.account.byPurpose[r.purpose].Add(-repaid)
-	if o := &b.mu.overdraft[r.stage]; repaid > 0 && o.request == r.request {
-		o.bytes -= repaid
-		if o.bytes == 0 {
-			o.request = nil
-			b.signal()
-		}
-	}
+	r.repayLocked(repaid)
 	if rest := min(n-repaid, r.held); rest > 0 {
 		r.addLocked(-rest)
+	}
+}
+
+// repayLocked releases n overdrawn bytes.
+func (r *Reservation) repayLocked(n int64) {
+	b := r.account.budget
+	r.overdrawn -= n
+	r.account.byPurpose[r.purpose].Add(-n)
+	o := &b.mu.overdraft[r.stage]
+	if r.overdrawn > 0 || o.request != r.request {
+		return
+	}
+	o.parts = slices.DeleteFunc(o.parts, func(part *Reservation) bool { return part == r })
+	if len(o.parts) == 0 {
+		o.request = nil
+		b.signal()
+	}
+}
+
+// settleOverdraftLocked turns overdrawn bytes into ordinary charges if they fit into the budget by now, or if their
+// time is up. Otherwise a request that runs for long would keep the turn although it no longer needs it.
+func (b *Budget) settleOverdraftLocked(s stage, now time.Time) {
+	for _, r := range slices.Clone(b.mu.overdraft[s].parts) {
+		n := r.overdrawn
+		expired := !r.settleAt.IsZero() && !now.Before(r.settleAt)
+		if expired || r.account.pressureLocked(n) == None {
+			r.repayLocked(n)
+			r.addLocked(n)
+		}
 	}
 }
 
