@@ -60,18 +60,19 @@ func (r *connRecorder) ConnOpened() {
 // and compressors that are still ending.
 func checkReleased(t testing.TB, c *conn) {
 	t.Helper()
-	const want = "bytes=0 streams=0 pending=0 queued=0 granted=0 ready=false"
+	const want = "bytes=0 streams=0 pending=0 unread=0 waiting=0 queued=0 granted=0 ready=false"
 	ticker := time.NewTicker(time.Millisecond)
 	defer ticker.Stop()
 	for start := time.Now(); ; <-ticker.C {
 		c.mu.Lock()
 		o, calls := &c.mu.out, c.mu.calls
-		extra := int(c.memory.Held()) - c.fixedCost() - c.reader.charged - o.charged
+		extra := int(c.memory.Held()) - c.fixedCost() - c.reader.charged - o.charged - c.mu.streams.grown*slotBytes
 		if calls.inflight > 0 && extra >= calls.inflight*callBytes { // the test has not responded to all calls
 			extra = 0
 		}
-		got := fmt.Sprintf("bytes=%d streams=%d pending=%d queued=%d granted=%d ready=%v",
-			extra, len(c.mu.streams.open), calls.pending, o.send.queued, o.chunks.granted, o.hasReady())
+		got := fmt.Sprintf("bytes=%d streams=%d pending=%d unread=%d waiting=%d queued=%d granted=%d ready=%v",
+			extra, len(c.mu.streams.open), calls.pending, calls.unread, c.mu.throttle.waiting,
+			o.send.queued, o.chunks.granted, o.hasReady())
 		c.mu.Unlock()
 		if got == want {
 			return

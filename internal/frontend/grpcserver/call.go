@@ -172,6 +172,8 @@ func (c *Call) respondLocked(st *status.Status) {
 	if c.state.closed {
 		cn.releaseCallLocked(c)
 	} else {
+		c.state.unread = true // until the stream is closed, which is usually at once
+		cn.mu.calls.unread++
 		c.endResponseLocked(st)
 	}
 	cn.resumeCallsLocked()

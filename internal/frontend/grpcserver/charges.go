@@ -18,6 +18,12 @@ const (
 	tlsBytes = 32 << 10
 	// streamBytes is the cost of an open stream without its header list.
 	streamBytes = 1280
+	// slotBytes is the cost of a stream in its connection's map and heaps, which keep their size after it closes.
+	slotBytes = 64
+	// httpRequestBytes is the cost of an http.Request without its header list.
+	httpRequestBytes = 1 << 10
+	// cachedListBytes is the cost of an entry in the header cache without its fields.
+	cachedListBytes = 512
 	// callBytes is charged for an inline call until it has a response. It covers a small response, or the
 	// goroutine that a large one needs.
 	callBytes = 8 << 10
@@ -91,7 +97,8 @@ func (s *stream) setReadOnly() {
 
 // chargeBuffers updates the charge for the reader's buffers, whose sizes the client controls.
 func (r *reader) chargeBuffers(account *memory.Account) {
-	held := len(r.buffer.bytes) - minReadBuffer + cap(r.headers.block.bytes) + r.headers.cache.bytes
+	held := len(r.buffer.bytes) - minReadBuffer + cap(r.headers.block.bytes)
+	held += r.headers.cache.bytes + len(r.headers.cache.headers)*cachedListBytes
 	account.Add(memory.Connections, held-r.charged)
 	r.charged = held
 }
@@ -106,14 +113,12 @@ func (c *conn) chargeOutputLocked() {
 	}
 }
 
-// setHeldLocked sets how many bytes of requests the stream holds. A long message that has been admitted is paid for
-// by its reservation instead.
+// setHeldLocked sets how many bytes of requests the stream holds. It charges those that the reservation of a long
+// message does not cover, as when a compressed message expands.
 func (s *stream) setHeldLocked(bytes int) {
-	if s.recv.long.isAdmitted() {
-		bytes = 0
-	}
-	s.conn.memory.Add(memory.Requests, bytes-s.recv.held)
-	s.recv.held = bytes
+	charge := max(0, bytes-s.recv.long.paidBytes())
+	s.conn.memory.Add(memory.Requests, charge-s.recv.charged)
+	s.recv.held, s.recv.charged = bytes, charge
 }
 
 // addQueuedLocked adjusts the byte count of responses that are waiting for the client to read them.

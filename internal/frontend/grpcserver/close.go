@@ -11,11 +11,15 @@ import (
 
 // rejectStream resets a stream that was not opened.
 func (c *conn) rejectStream(id uint32, code http2.ErrCode) error {
+	c.sendReset(id, code)
+	return c.countReset()
+}
+
+func (c *conn) sendReset(id uint32, code http2.ErrCode) {
 	c.mu.Lock()
+	defer c.unlockAndNotify()
 	c.mu.out.bytes = appendReset(c.mu.out.begin(c.srv), id, code)
 	c.wakeLocked()
-	c.unlockAndNotify()
-	return c.countReset()
 }
 
 // resetStream resets a stream, open or not, because of a stream error (RFC 9113, section 5.4.2).
@@ -104,6 +108,9 @@ func (s *stream) removeLocked() {
 	if s.state.pending {
 		c.mu.calls.pending--
 	}
+	if s.state.unread {
+		c.mu.calls.unread--
+	}
 	s.leaveList()
 	if s.send.blockedIndex > 0 {
 		c.mu.out.send.blocked.remove(s)
@@ -113,9 +120,12 @@ func (s *stream) removeLocked() {
 	}
 	s.dropChunkLocked()
 	c.mu.streams.remember(s.id, s.state.remoteClosed)
-	s.releaseLongLocked()
+	if _, isCall := s.receiver.(*Call); !isCall || s.state.pending { // a handler keeps the memory until it responds
+		s.releaseLongLocked()
+	}
 	s.setHeldLocked(0)
 	c.addQueuedLocked(s.send.shared - s.send.bytes)
+	c.memory.Add(memory.Responses, -s.send.sent)
 	s.send.free()
 	s.dropUncompressedLocked()
 	s.waiting.onDrain = nil

@@ -94,7 +94,7 @@ func newConn(s *Server, nc net.Conn, keepAlive bool) *conn {
 	c.mu.timers.before = func(a, b *stream) bool { return a.timer.at < b.timer.at }
 	c.mu.timers.place = func(s *stream) *int32 { return &s.timer.index }
 	c.mu.out.send.window, c.mu.out.send.initialWindow = initialWindow, initialWindow
-	c.mu.throttle = throttle{window: s.cfg.Limits.StreamWindowBytes, streams: s.streamHeadroom()}
+	c.mu.throttle = throttle{window: s.cfg.Limits.StreamWindowBytes, streams: s.streamHeadroom(0)}
 	c.mu.calls.allowance = allowanceBytes
 	now := s.time.now()
 	c.lastRead.Store(int64(now))
@@ -102,6 +102,11 @@ func newConn(s *Server, nc net.Conn, keepAlive bool) *conn {
 	c.mu.keepalive.handshakeUntil = now + instant(s.cfg.Limits.HandshakeTimeout)
 	c.appendPreface() // no other goroutine can send anything before the preface
 	c.openAccount()
+	if s.cfg.Memory.IsTight() { // a client that was evicted must not return with another burst
+		c.mu.Lock()
+		c.throttleLocked()
+		c.mu.Unlock()
+	}
 	return c
 }
 

@@ -42,6 +42,7 @@ func (c *conn) dataFrame(h frameHeader, payload []byte) error {
 		return c.resetStream(h.stream, code)
 	}
 	s.recv.window -= h.length
+	s.recv.missing = max(0, s.recv.missing-len(data)) // other goroutines compare it with the window
 	s.state.remoteClosed = end
 	s.progress.bytes += int64(len(data))
 	responseEnded := s.response.ended
@@ -66,6 +67,9 @@ func (c *conn) handleData(s *stream, data []byte, end, responseEnded bool) error
 		return nil
 	}
 	if end {
+		if _, isCall := s.receiver.(*Call); !isCall {
+			s.updateWindow() // charges the last frame, which may wait for the handler
+		}
 		return c.endOfRequest(s)
 	}
 	s.receiver.retain()
@@ -108,10 +112,14 @@ func (s *stream) updateWindow() {
 	if s.state.closed {
 		return
 	}
-	s.recv.missing = missing
-	s.setHeldLocked(held + s.recv.unread)
-	if !s.refuseIfFullLocked() {
-		s.updateWindowLocked(missing)
+	s.recv.length, s.recv.missing = p.need, missing
+	open := s.holdLocked(held + s.recv.unread)
+	if !open {
+		return
+	}
+	s.updateWindowLocked(missing)
+	if c.mu.throttle.waiting > 0 { // further requests would only fill their windows and wait too
+		c.throttleLocked()
 	}
 }
 

@@ -41,7 +41,7 @@ type headerEncoder struct {
 	// The off field is set if the client's table is smaller than the default, in which case the table is not used.
 	off, announceOff bool
 
-	scratch      []byte // the last header block
+	scratch      []byte // the memory of an earlier header block
 	maxListBytes uint32 // the client's SETTINGS_MAX_HEADER_LIST_SIZE, or 0 for no limit
 }
 
@@ -60,6 +60,13 @@ func (e *headerEncoder) begin() []byte {
 		b = append(b, tableOff)
 	}
 	return b
+}
+
+// end keeps the memory of a block for the next one, unless it is large. An error message may quote a long path.
+func (e *headerEncoder) end(block []byte) {
+	if cap(block) <= 2<<10 {
+		e.scratch = block
+	}
 }
 
 // appendCached appends a field that enters the dynamic table. The entry argument points to the field's number in

@@ -204,8 +204,8 @@ func TestInflightShare(t *testing.T) {
 // TestClientThatDoesNotRead checks that calls are deferred while too many response bytes are
 // queued, and continue when the client reads.
 func TestClientThatDoesNotRead(t *testing.T) {
-	const respBytes, calls = 100000, 50
-	s := serverOf(t, Config{Memory: budgetOf(t, 10*respBytes)})
+	const respBytes, calls = 100000, 100
+	s := serverOf(t, Config{Memory: budgetOf(t, 50*respBytes)})
 	var started atomic.Int64
 	s.HandleUnary("/test.Inline/Large", func(c *Call) {
 		started.Add(1)
@@ -217,7 +217,7 @@ func TestClientThatDoesNotRead(t *testing.T) {
 	}
 	client.must(client.fr.WritePing(false, [8]byte{0: 7}))
 	client.until("ping ack=true")
-	if n := started.Load(); n > 10 {
+	if n := started.Load(); n > 35 {
 		t.Fatalf("%d calls were started although nothing is read", n)
 	}
 	client.must(client.fr.WriteWindowUpdate(0, 1<<30))

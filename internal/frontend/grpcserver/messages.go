@@ -121,9 +121,13 @@ func (s *stream) collectMessage(b []byte) (rest []byte, st *status.Status) {
 	m := *whole.buf
 	st = s.deliverMessage(m[0], m[prefixBytes:])
 	s.releaseBuffer(whole.buf)
-	if _, ok := s.receiver.(*Call); !ok { // a Call keeps its reservation until it starts
+	if _, ok := s.receiver.(*Call); !ok { // a Call keeps its reservation until it has a response
 		s.conn.mu.Lock()
+		paid := s.recv.long.paidBytes()
 		s.releaseLongLocked()
+		if paid > 0 { // an admitted message that waits for its handler is no reason to reset the stream
+			s.setHeldLocked(min(paid, s.recv.unread))
+		}
 		s.conn.mu.Unlock()
 	}
 	return b, st
@@ -163,7 +167,17 @@ func (s *stream) decompress(b []byte) (*[]byte, *status.Status) {
 	var out partialMessage
 	out.add(nil)
 	var chunk [4 << 10]byte
+	long, turns := false, s.conn.srv.longCompressions
+	defer func() {
+		if long {
+			<-turns
+		}
+	}()
 	for {
+		if !long && out.len() > compressBytes { // the buffer is not charged yet, so only a few may be large at once
+			long = true
+			turns <- struct{}{}
+		}
 		n, err := r.Read(chunk[:])
 		out.add(chunk[:n])
 		if out.len() > limit {

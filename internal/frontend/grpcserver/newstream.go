@@ -17,6 +17,7 @@ func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 	c.identify(h)
 	c.mu.Lock()
 	open, pressure := len(c.mu.streams.open), c.pressureLocked()
+	full := pressure == memory.Full && open >= c.mu.throttle.streams
 	closing := c.mu.closed || c.mu.drain.closing || c.mu.drain.finalSent && id > c.mu.drain.last
 	c.mu.Unlock()
 	http := !h.grpc && cfg.HTTP != nil
@@ -29,8 +30,11 @@ func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 		return c.rejectStream(id, http2.ErrCodeFrameSize)
 	case h.rejection != nil && !http:
 		return c.respondHeadersOnly(id, h.subtype, h.rejection, endStream)
-	case open >= cfg.Limits.MaxStreams || pressure == memory.Full:
+	case open >= cfg.Limits.MaxStreams:
 		return c.rejectStream(id, http2.ErrCodeRefusedStream)
+	case full: // the client may not have seen the limit yet, so this does not count as a flood
+		c.sendReset(id, http2.ErrCodeRefusedStream)
+		return nil
 	case h.contentLength > 0 && endStream:
 		return c.rejectStream(id, http2.ErrCodeProtocol)
 	case http:

@@ -43,9 +43,11 @@ func (s *Server) newHeaders() *requestHeaders {
 	return new(requestHeaders)
 }
 
-// freeHeaders returns request headers to the pool, unless a cache or a context refers to them.
+// freeHeaders returns request headers to the pool, unless a cache or a context refers to them. Long lists are
+// not kept either, because the next stream would hold their memory without a charge.
 func (s *Server) freeHeaders(h *requestHeaders) {
-	if !h.cached && !h.contextUsed {
+	const maxFields = 32
+	if !h.cached && !h.contextUsed && cap(h.fields) <= maxFields {
 		h.reset()
 		s.headers.Put(h)
 	}

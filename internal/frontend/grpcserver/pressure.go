@@ -15,15 +15,19 @@ import (
 //   - SETTINGS lets the client open only a few streams beyond those whose handlers have started
 //   - calls start a few at a time (startcall.go), and responses are produced in small chunks (chunks.go)
 //
-// Requests that were on their way are kept. If the account becomes full anyway, new streams are refused.
+// Requests that were on their way are kept. If the account becomes full anyway, the limit on streams stops rising, and
+// streams beyond that limit are refused. grpc-go sends a refused call again, but only once, so a client that obeys
+// the settings must never be refused.
 const (
 	throttledWindowBytes = 1 << 10
-	throttledStreams     = 128
+	// throttledStreams is so small that the pending requests of a connection fit into its guaranteed share.
+	throttledStreams = 32
 	// throttleInterval is how often a throttled connection checks whether the pressure has eased.
 	throttleInterval = instant(100 * time.Millisecond)
-	// budgetPerStream sizes the number of streams that a client may open before it hears from the server again.
-	// Those streams then take about a sixth of the budget, which fits between memory.Wait and memory.Full.
-	budgetPerStream = 8 << 10
+	// budgetPerStream sizes the number of streams that clients may open before they hear from the server again.
+	// With their headers and a throttled window of data, those streams take about an eighth of the budget, which
+	// fits between memory.Wait and memory.Full.
+	budgetPerStream = 24 << 10
 )
 
 // throttle is what a connection has told its client about memory. It is guarded by conn.mu.
@@ -31,13 +35,18 @@ type throttle struct {
 	checkAt instant // when to check the pressure again, or 0 if the connection is not throttled
 	window  int     // the announced SETTINGS_INITIAL_WINDOW_SIZE
 	streams int     // the announced SETTINGS_MAX_CONCURRENT_STREAMS
+	grace   int     // how much more may be charged for requests that were on their way when throttling began
+	waiting int     // long messages that wait for memory
 }
 
 func (t *throttle) isOn() bool { return t.checkAt != 0 }
 
-// streamHeadroom returns how many additional streams a connection that is not throttled may open.
-func (s *Server) streamHeadroom() int {
-	return int(min(max(s.cfg.Memory.Total()/budgetPerStream, throttledStreams), int64(s.cfg.Limits.MaxStreams)))
+// streamHeadroom returns how many additional streams a connection may open if it is not throttled and has the given
+// number open. Connections share the headroom, because they may all use it at once. It grows with the open streams,
+// so that a busy connection among many idle ones needs few round trips.
+func (s *Server) streamHeadroom(open int) int {
+	share := s.cfg.Memory.Total() / budgetPerStream / max(1, s.connCount.Load())
+	return int(min(max(share, int64(open/4), throttledStreams), int64(s.cfg.Limits.MaxStreams)))
 }
 
 // pressureLocked returns the pressure on the connection's account, and throttles the connection if there is any.
@@ -56,6 +65,9 @@ func (c *conn) throttleLocked() {
 		return
 	}
 	t.checkAt = c.srv.time.now() + throttleInterval
+	// The client sees the settings before it gets more window for the connection. Buffers are up to twice as large
+	// as their content.
+	t.grace = 2 * c.srv.cfg.Limits.ConnWindowBytes
 	c.armLocked(t.checkAt)
 	c.announceLocked()
 }
@@ -66,7 +78,7 @@ func (c *conn) checkThrottleLocked(now instant) {
 	t, calls := &c.mu.throttle, &c.mu.calls
 	p := c.memory.Pressure()
 	t.checkAt = now + throttleInterval
-	if c.mu.closed || p == memory.None && calls.pending < throttledStreams {
+	if c.mu.closed || p == memory.None && calls.pending < throttledStreams && t.waiting == 0 {
 		t.checkAt = 0
 	}
 	// Calls that are still running may be waiting for one that is deferred, as Lock waits for Unlock.
@@ -81,9 +93,13 @@ func (c *conn) checkThrottleLocked(now instant) {
 func (c *conn) announceLocked() {
 	t, limits := &c.mu.throttle, &c.srv.cfg.Limits
 	open := len(c.mu.streams.open)
-	window, streams := limits.StreamWindowBytes, open+c.srv.streamHeadroom()
+	window, streams := limits.StreamWindowBytes, open+c.srv.streamHeadroom(open)
 	if t.isOn() {
 		window, streams = min(window, throttledWindowBytes), open-c.mu.calls.pending+throttledStreams
+		// Small increases are left out, because each one wakes all the calls that wait in a grpc-go client.
+		if streams > t.streams && (streams < t.streams+throttledStreams/2 || c.memory.Pressure() == memory.Full) {
+			streams = t.streams
+		}
 	}
 	streams = min(streams, limits.MaxStreams)
 	if c.mu.closed || window == t.window && streams == t.streams {
@@ -110,19 +126,34 @@ func (c *conn) extendStreamLimitLocked() {
 	if t.isOn() || t.streams >= c.srv.cfg.Limits.MaxStreams {
 		return
 	}
-	if t.streams-len(c.mu.streams.open) < c.srv.streamHeadroom()/2 {
+	open := len(c.mu.streams.open)
+	if t.streams-open < c.srv.streamHeadroom(open)/2 {
 		c.announceLocked()
 	}
 }
 
-// refuseIfFullLocked resets a stream that holds more of a request than a throttled client may send, if the account
-// is full. It reports whether it did.
-func (s *stream) refuseIfFullLocked() bool {
-	if s.recv.held == 0 || s.conn.pressureLocked() != memory.Full || s.recv.held <= 2*throttledWindowBytes {
-		return false
+// holdLocked is like setHeldLocked, for bytes that have just arrived. It resets the stream if the account is full and
+// the client has sent more than it could while obeying the settings. It reports whether the stream is still open.
+func (s *stream) holdLocked(bytes int) bool {
+	c, before := s.conn, s.recv.charged
+	s.setHeldLocked(bytes)
+	if s.recv.charged <= before {
+		return true
+	}
+	p := c.pressureLocked()
+	allowed := 2 * throttledWindowBytes
+	if s.recv.keepWindow {
+		allowed += min(s.recv.unread, 2*c.srv.cfg.Limits.StreamWindowBytes)
+	}
+	if p == memory.None || s.recv.charged <= allowed {
+		return true
+	}
+	c.mu.throttle.grace -= s.recv.charged - before
+	if p != memory.Full || c.mu.throttle.grace >= 0 {
+		return true
 	}
 	s.resetLocked(s.retryCode(), errCanceled)
-	return true
+	return false
 }
 
 // retryCode returns the code with which to reset the stream so that the client tries again, if that is safe.

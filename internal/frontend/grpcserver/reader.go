@@ -161,7 +161,6 @@ func (c *conn) shrink() {
 	defer c.unlockAndNotify()
 	switch {
 	case silent:
-		c.mu.headers.scratch = nil
 		c.reader.buffer.resize(minReadBuffer)
 	case len(c.reader.buffer.bytes) > minReadBuffer:
 		c.scheduleShrinkLocked()

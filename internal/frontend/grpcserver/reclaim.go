@@ -1,6 +1,7 @@
 package grpcserver
 
 import (
+	"net/http"
 	"time"
 )
 
@@ -63,7 +64,7 @@ func (o accountOwner) ResetStalled(patience time.Duration) (reset bool) {
 		switch {
 		case s.isWrite():
 			allowed = max(limit, writePatience)
-			spared = spared || stalled < allowed
+			spared = spared || outputStalled < allowed
 		case s.awaitsRequestLocked() && inputStalled >= max(limit/10, minUploadPatience):
 			allowed = max(limit/10, minUploadPatience)
 		}
@@ -90,13 +91,12 @@ func (s *stream) stalledForLocked(now, outputStalled instant) instant {
 }
 
 // awaitsRequestLocked reports whether the server holds memory for a request that the client could continue to send.
-// A long request that is complete but deferred counts too, because it keeps its reservation.
 func (s *stream) awaitsRequestLocked() bool {
-	if long := s.recv.long; long != nil {
-		return long.isAdmitted()
-	}
 	if s.state.remoteClosed {
 		return false
+	}
+	if long := s.recv.long; long != nil {
+		return long.isAdmitted()
 	}
 	if h, ok := s.receiver.(*httpCall); ok {
 		// A body of unknown length may be a stream of small requests with long pauses in between.
@@ -105,8 +105,12 @@ func (s *stream) awaitsRequestLocked() bool {
 	return s.state.pending || s.recv.missing > 0 && !s.recv.throttled
 }
 
-// isWrite reports whether the stream is a unary call that has started and may change something.
+// isWrite reports whether the stream is a unary call or HTTP request that has started and may change something.
 func (s *stream) isWrite() bool {
+	if s.response.http { // a response that has begun but not ended is a stream of events
+		unary := s.state.remoteClosed && (!s.response.headersSent || s.response.ended)
+		return unary && !s.state.pending && s.headers.method != http.MethodGet
+	}
 	_, isCall := s.receiver.(*Call)
 	if !isCall || s.state.pending || s.state.readOnly {
 		return false

@@ -1,6 +1,11 @@
 package grpcserver
 
-import "keelson/internal/base/memory"
+import (
+	"math/bits"
+	"time"
+
+	"keelson/internal/base/memory"
+)
 
 // Three rules decide how much a client may send:
 //
@@ -16,9 +21,11 @@ type streamRecv struct {
 	// client had sent more before it knew.
 	window     int
 	unread     int          // bytes that wait for the handler
-	held       int          // bytes of requests that are charged to the account
-	missing    int          // bytes of an incomplete message that have not arrived
-	long       *longMessage // nil unless a long message is waiting, arriving or deferred
+	held       int          // memory that requests take until they reach the handler
+	charged    int          // the part of held that no long message has paid for
+	length     int          // length of the incomplete message, with its prefix
+	missing    int          // bytes of that message that have not arrived
+	long       *longMessage // nil unless a long message is waiting, arriving, or being served by a Call
 	throttled  bool         // the handler has a backlog, see Stream.Throttle
 	keepWindow bool         // the window stays large while the connection is throttled
 }
@@ -27,10 +34,23 @@ type streamRecv struct {
 type longMessage struct {
 	stream      *stream // nil once the memory is released, because a Call may be reused after that
 	reservation *memory.Reservation
+	bytes       int // what the reservation holds once the message is admitted
 	admitted    bool
 }
 
+// overdraftTime is how long a call may overdraw the budget after its request has arrived. It is long enough for
+// a write, so that slow commits hold back further large requests. A call that waits for a lock loses its turn.
+const overdraftTime = 5 * time.Second
+
 func (m *longMessage) isAdmitted() bool { return m != nil && m.admitted }
+
+// paidBytes returns how much memory the message has.
+func (m *longMessage) paidBytes() int {
+	if !m.isAdmitted() {
+		return 0
+	}
+	return m.bytes
+}
 
 // updateConnWindow sends WINDOW_UPDATE for the connection.
 func (c *conn) updateConnWindow() {
@@ -83,8 +103,8 @@ func (s *stream) updateWindowLocked(missing int) {
 	}
 }
 
-// admitMessageLocked reports whether a stream may get window. For a long message, it first reserves twice the
-// message's length: once for the buffer, and once for the handler's copy.
+// admitMessageLocked reports whether a stream may get window. For a long message, it first reserves all that
+// the message will need: its buffer, the handler's copy, and the handler of a call.
 func (s *stream) admitMessageLocked() bool {
 	c, r := s.conn, &s.recv
 	switch {
@@ -94,30 +114,64 @@ func (s *stream) admitMessageLocked() bool {
 		return r.long.admitted
 	case r.missing <= r.window:
 		return false // the window is large enough already
-	case r.keepWindow && r.held+r.missing <= 2*throttledWindowBytes:
+	case r.keepWindow && r.length <= 2*throttledWindowBytes:
 		return true // a lease renewal that was split between frames must not wait for memory
 	}
 	m := &longMessage{stream: s, reservation: c.memory.ReserveArrival()}
+	m.bytes = bufferBytes(r.length) + r.length
+	if s.state.pending {
+		m.bytes += s.handlerFixedCost()
+	}
 	r.long = m
-	m.admitted = m.reservation.GrowLater(2*(r.held+r.missing), func() {
+	c.mu.throttle.waiting++
+	granted := m.reservation.GrowLater(m.bytes, func() {
 		c.mu.Lock()
 		defer c.unlockAndNotify()
 		if m.stream != nil {
-			m.admitted = true
-			s.setHeldLocked(0)
+			s.admittedLocked()
 			s.updateWindowLocked(s.recv.missing)
 		}
 	})
-	if m.admitted {
-		s.setHeldLocked(0)
+	if granted {
+		s.admittedLocked()
 	}
-	return m.admitted
+	return granted
 }
 
-// releaseLongLocked releases the memory of a long message that has reached its handler or was canceled.
-func (s *stream) releaseLongLocked() {
-	if m := s.recv.long; m != nil {
-		m.stream, s.recv.long = nil, nil
-		m.reservation.Close()
+// bufferBytes returns the capacity of a buffer from bufpool.Pool for n bytes.
+func bufferBytes(n int) int {
+	const largestTier, pageBytes = 1 << 20, 4 << 10
+	if n > largestTier {
+		return n + pageBytes
 	}
+	return 1 << bits.Len(uint(n-1))
+}
+
+// admittedLocked records that the stream's long message has its memory.
+func (s *stream) admittedLocked() {
+	s.recv.long.admitted = true
+	s.conn.mu.throttle.waiting--
+	s.setHeldLocked(s.recv.held)
+}
+
+// longArrivedLocked is called when the request of a call is complete.
+func (s *stream) longArrivedLocked() {
+	if m := s.recv.long; m.isAdmitted() {
+		m.reservation.LimitOverdraft(overdraftTime)
+	} else {
+		s.releaseLongLocked() // the client had sent the message before its window shrank
+	}
+}
+
+// releaseLongLocked releases the memory of a long message that has been handled or was canceled.
+func (s *stream) releaseLongLocked() {
+	m := s.recv.long
+	if m == nil {
+		return
+	}
+	if !m.admitted {
+		s.conn.mu.throttle.waiting--
+	}
+	m.stream, s.recv.long = nil, nil
+	m.reservation.Close()
 }

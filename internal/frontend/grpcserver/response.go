@@ -26,7 +26,7 @@ func (c *conn) respondHeadersOnly(id uint32, subtype string, r *rejection, endSt
 	c.mu.Lock()
 	b := appendHTTPStatus(c.mu.headers.begin(), r.httpStatus)
 	b = c.mu.headers.appendStatus(c.mu.headers.appendContentType(b, subtype), r.status)
-	c.mu.headers.scratch = b
+	c.mu.headers.end(b)
 	c.mu.out.bytes = appendHeaders(c.mu.out.begin(c.srv), id, b, true)
 	if !endStream {
 		c.mu.out.bytes = appendReset(c.mu.out.bytes, id, http2.ErrCodeNo)
@@ -189,7 +189,7 @@ func (s *stream) writeTrailersLocked() {
 // client accepts.
 func (s *stream) writeHeadersLocked(block []byte, end bool) {
 	c := s.conn
-	c.mu.headers.scratch = block[:0]
+	c.mu.headers.end(block)
 	if n := c.mu.headers.maxListBytes; n > 0 && len(block) > int(n) {
 		// The client counts 32 additional bytes per field, but this rough check is enough because grpc-go's
 		// client has a limit of 16 MiB. The block is not sent, so the client's dynamic table will lack its

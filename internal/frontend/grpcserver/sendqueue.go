@@ -17,6 +17,7 @@ type sendQueue struct {
 	segments     []segment
 	bytes        int
 	shared       int                // how much of the bytes field belongs to shared messages
+	sent         int                // bytes that were sent from the first segment, which still holds their memory
 	first        int32              // index of the first unsent segment
 	blockedIndex int32              // position in connSend.blocked, counted from 1, or 0 if not blocked
 	uncompressed *uncompressedQueue // nil if nothing is waiting for compression
@@ -71,7 +72,7 @@ func (s *stream) queueLocked(g segment) {
 // lastWithCapacity returns the last segment if n bytes may be appended to it, else nil. A segment of its
 // own would take several times the memory of a short message.
 func (q *sendQueue) lastWithCapacity(n int) *segment {
-	if q.bytes == 0 {
+	if q.bytes == 0 || q.sent > 0 && int(q.first) == len(q.segments)-1 {
 		return nil
 	}
 	if g := &q.segments[len(q.segments)-1]; g.buf == nil && g.shared == nil && len(g.data)+n <= 1<<10 {
@@ -79,6 +80,9 @@ func (q *sendQueue) lastWithCapacity(n int) *segment {
 	}
 	return nil
 }
+
+// keptSegments is the largest capacity that an empty queue keeps, because nothing is charged for it.
+const keptSegments = 8
 
 // appendData appends one DATA frame with n bytes of the queue.
 func (q *sendQueue) appendData(out []byte, id uint32, n int, endStream bool) []byte {
@@ -99,6 +103,7 @@ func (q *sendQueue) appendData(out []byte, id uint32, n int, endStream bool) []b
 		k := min(n, len(g.data))
 		out = append(out, g.data[:k]...)
 		g.data = g.data[k:]
+		q.sent += k
 		n -= k
 		k = min(n, g.sharedLen())
 		if k > 0 {
@@ -110,10 +115,14 @@ func (q *sendQueue) appendData(out []byte, id uint32, n int, endStream bool) []b
 		if g.len() == 0 {
 			g.free()
 			q.first++
+			q.sent = 0
 		}
 	}
 	if first := int(q.first); first == len(q.segments) {
 		q.segments, q.first = q.segments[:0], 0
+		if cap(q.segments) > keptSegments {
+			q.segments = nil
+		}
 	} else if first > 32 && first > len(q.segments)/2 {
 		rest := copy(q.segments, q.segments[first:])
 		clear(q.segments[rest:])
@@ -124,7 +133,7 @@ func (q *sendQueue) appendData(out []byte, id uint32, n int, endStream bool) []b
 
 // free releases the queued data.
 func (q *sendQueue) free() {
-	q.bytes, q.shared = 0, 0
+	q.bytes, q.shared, q.sent = 0, 0, 0
 	if len(q.segments) > 0 {
 		for i := int(q.first); i < len(q.segments); i++ {
 			q.segments[i].free()

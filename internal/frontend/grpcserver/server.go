@@ -21,6 +21,7 @@ type Server struct {
 	time         *timers
 	workers      workers
 	inflight     atomic.Int64 // sum of callCounts.bytes beyond guaranteedInflight
+	connCount    atomic.Int64 // open connections
 	batchWriters batchWriters
 	// batchEnd is set by OnBatchEnd before the first connection. It may be nil.
 	batchEnd func()
@@ -28,7 +29,7 @@ type Server struct {
 	headers  sync.Pool // of *requestHeaders
 	buffers  sync.Pool // of *[]byte, output of connections
 	chunks   sync.Pool // of *[]byte, see getChunk
-	// longCompressions is a semaphore that limits how many large messages are compressed at once.
+	// longCompressions is a semaphore that limits how many large messages are compressed or decompressed at once.
 	longCompressions chan struct{}
 
 	ctx  context.Context // ends when Stop or GracefulStop is called
@@ -152,6 +153,7 @@ func (s *Server) serve(c *conn) {
 
 // open adds a new connection to the list. It returns nil if the Server was stopped.
 func (s *Server) open(nc net.Conn, keepAlive bool) *conn {
+	s.connCount.Add(1)
 	c := newConn(s, nc, keepAlive)
 	s.mu.Lock()
 	draining := s.mu.draining
@@ -159,6 +161,7 @@ func (s *Server) open(nc net.Conn, keepAlive bool) *conn {
 		s.mu.Unlock()
 		_ = nc.Close() // the client sees the end of the connection
 		c.memory.Close()
+		s.connCount.Add(-1)
 		return nil
 	}
 	c.nextConn = s.mu.conns
@@ -185,6 +188,7 @@ func (s *Server) remove(c *conn) {
 		c.account.Close()
 	}
 	c.memory.Close()
+	s.connCount.Add(-1)
 	s.time.remove(c)
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,7 +13,8 @@ const (
 	// allowanceBytes is how much a connection may charge for starting calls even under pressure. Each call that ends
 	// gives its part back, so a connection always has a few calls running, and its backlog shrinks.
 	allowanceBytes = 64 << 10
-	// unreadBytes is how much a connection under pressure may have queued and still start calls.
+	// unreadBytes is how much a connection under pressure may have queued and still start calls, once its calls'
+	// responses are part of the queue. A paused watch alone does not stop the calls next to it.
 	unreadBytes = 256 << 10
 	// guaranteedInflight is how much a connection may still have in flight once TotalInflightBytes is reached.
 	// These bytes are left out of the total, so ordinary calls do not touch a shared counter.
@@ -26,6 +27,7 @@ type callCounts struct {
 	deferred  streamList // the pending streams that are ready to start
 	asleep    bool       // the reader has to be interrupted when the first deferred stream may start
 	inflight  int        // calls that were passed to a handler and have no response yet
+	unread    int        // calls whose response waits for the client
 	bytes     int        // total request size of those calls
 	allowance int        // what is left of allowanceBytes
 }
@@ -41,6 +43,9 @@ func (c *Call) halfClosed() *status.Status {
 		cn.mu.Unlock()
 		return nil
 	}
+	if c.recv.long != nil {
+		c.longArrivedLocked()
+	}
 	if cn.mu.calls.deferred.first == nil && c.tryStartLocked() {
 		c.runUnlocking()
 		cn.unlockAndNotify()
@@ -53,8 +58,8 @@ func (c *Call) halfClosed() *status.Status {
 	if c.state.closed {
 		return nil
 	}
-	c.setHeldLocked(cap(*c.pooled))
-	if !c.refuseIfFullLocked() {
+	open := c.holdLocked(cap(*c.pooled))
+	if open {
 		cn.mu.calls.deferred.push(&c.stream)
 	}
 	return nil
@@ -70,8 +75,8 @@ func (s *stream) tryStartLocked() bool {
 		c.throttleLocked()
 		return false
 	}
-	cost := s.handlerCost()
-	if !c.memory.TryGrow(memory.Requests, cost) {
+	cost := max(0, s.handlerCost()-s.recv.long.paidBytes())
+	if cost > 0 && !c.memory.TryGrow(memory.Requests, cost) {
 		c.throttleLocked()
 		if calls.allowance <= 0 {
 			return false
@@ -89,22 +94,27 @@ func (s *stream) tryStartLocked() bool {
 func (s *stream) handlerCost() int {
 	call, ok := s.receiver.(*Call)
 	if !ok {
-		return handlerBytes + s.headers.listBytes // an http.Request has a copy of the headers
+		return handlerBytes
 	}
-	cost := callBytes
-	if s.headers.target.registered != nil {
-		cost = handlerBytes
-	}
-	cost += len(call.msg) // the handler's copy, such as a raft entry
+	cost := s.handlerFixedCost() + len(call.msg) // the handler has a copy, such as a raft entry
 	if call.pooled != nil {
 		cost += cap(*call.pooled)
 	}
 	return cost
 }
 
-// handlerEndedLocked releases what tryStartLocked has charged.
+// handlerFixedCost returns the memory that the handler of a call holds in addition to the request.
+func (s *stream) handlerFixedCost() int {
+	if s.headers.target.registered != nil {
+		return handlerBytes
+	}
+	return callBytes
+}
+
+// handlerEndedLocked releases what tryStartLocked has charged, and the memory of a long request.
 func (s *stream) handlerEndedLocked() {
 	c := s.conn
+	s.releaseLongLocked()
 	c.memory.Add(memory.Requests, -s.charged)
 	c.mu.calls.allowance = min(allowanceBytes, c.mu.calls.allowance+s.charged)
 	s.charged = 0
@@ -113,7 +123,6 @@ func (s *stream) handlerEndedLocked() {
 // runUnlocking runs the handler of a call, after tryStartLocked.
 func (c *Call) runUnlocking() {
 	cn := c.conn
-	c.releaseLongLocked()
 	c.setHeldLocked(0)
 	c.refs += 2
 	c.size = len(c.msg)
@@ -151,7 +160,11 @@ func (c *conn) startDeferredCalls() {
 // resumeCallsLocked interrupts the reader if a deferred stream may start. The reader may be blocked in a read.
 func (c *conn) resumeCallsLocked() {
 	calls := &c.mu.calls
-	if calls.asleep && calls.allowance > 0 && !c.inflightFullLocked() && !c.unreadFullLocked() {
+	if !calls.asleep || calls.allowance <= 0 || c.inflightFullLocked() {
+		return
+	}
+	// Only a throttled connection notices when the pressure eases. The reader throttles any other.
+	if !c.mu.throttle.isOn() || !c.unreadFullLocked() {
 		calls.asleep = false
 		c.mu.notify.calls = append(c.mu.notify.calls, c.interruptRead)
 	}
@@ -159,7 +172,11 @@ func (c *conn) resumeCallsLocked() {
 
 // unreadFullLocked reports whether new calls must wait until the client has read its responses.
 func (c *conn) unreadFullLocked() bool {
-	return c.mu.out.send.queued+c.mu.out.charged >= unreadBytes && c.memory.Pressure() != memory.None
+	unread := c.mu.out.charged
+	if c.mu.calls.unread > 0 {
+		unread += c.mu.out.send.queued
+	}
+	return unread >= unreadBytes && c.memory.Pressure() != memory.None
 }
 
 // addInflightLocked adjusts the byte count of requests that have no response yet.

@@ -3,6 +3,7 @@ package grpcserver
 import (
 	"context"
 	"errors"
+	"maps"
 	"time"
 
 	"google.golang.org/grpc/encoding"
@@ -45,6 +46,7 @@ type streamState struct {
 	remoteClosed bool // "half-closed (remote)": the client sends no more frames
 	closed       bool // the stream has left the table, and nothing more is sent
 	pending      bool // the stream is a unary call or an HTTP request whose handler has not started
+	unread       bool // the stream is a call whose response waits for the client
 	readOnly     bool // see Call.SetReadOnly
 }
 
@@ -81,10 +83,48 @@ var errStreamClosed = errors.New("grpcserver: the stream is closed")
 type streamTable struct {
 	open map[uint32]*stream
 	last uint32 // the highest stream identifier that the client used
+	// grown is the most streams beyond smallTable that have been open since the table last shrank.
+	grown    int
+	shrinkAt instant // when to check whether the table can shrink, or 0 if it is small
 	// recent lists recently closed streams. A frame for one of these streams is an error only if
 	// the client had already ended the stream.
 	recent     [16]closedStream
 	recentNext int
+}
+
+// smallTable is how many streams a connection's table may have held without a charge.
+const smallTable = 64
+
+// growTableLocked charges for the stream that was just added to the table, if the table has never been so large.
+func (c *conn) growTableLocked() {
+	t := &c.mu.streams
+	if len(t.open) <= smallTable+t.grown {
+		return
+	}
+	t.grown++
+	c.memory.Add(memory.Connections, slotBytes)
+	if t.shrinkAt == 0 {
+		t.shrinkAt = instant(c.lastRead.Load()) + shrinkAfter
+		c.armLocked(t.shrinkAt)
+	}
+}
+
+// shrinkTableLocked replaces the map and the heaps of streams if they are mostly empty, because they never shrink.
+func (c *conn) shrinkTableLocked(now instant) {
+	t := &c.mu.streams
+	if grown := max(0, len(t.open)-smallTable); grown <= t.grown/4 {
+		open := make(map[uint32]*stream, len(t.open))
+		maps.Copy(open, t.open)
+		c.memory.Add(memory.Connections, (grown-t.grown)*slotBytes)
+		t.open, t.grown = open, grown
+		for _, h := range []*streamHeap{&c.mu.timers, &c.mu.out.send.blocked} {
+			h.streams = append([]*stream(nil), h.streams...)
+		}
+	}
+	t.shrinkAt = 0
+	if t.grown > 0 && !c.mu.closed {
+		t.shrinkAt = now + shrinkAfter
+	}
 }
 
 // closedStream is an entry of streamTable.recent. The zero value is empty.
@@ -121,6 +161,7 @@ func (c *conn) addStream(s *stream, id uint32, h *requestHeaders, endStream bool
 	}
 	c.mu.Lock()
 	c.mu.streams.open[id] = s
+	c.growTableLocked()
 	s.recv.window = c.mu.throttle.window
 	if s.state.pending {
 		c.mu.calls.pending++
@@ -138,10 +179,14 @@ func (c *conn) addStream(s *stream, id uint32, h *requestHeaders, endStream bool
 // fixedCost returns the memory of an open stream. Streams that share a cached header list pay for it once: the first
 // to open is charged, and the last to close gets the refund.
 func (s *stream) fixedCost() int {
+	cost := streamBytes
 	if s.headers.openStreams == 1 {
-		return streamBytes + s.headers.listBytes
+		cost += s.headers.listBytes
 	}
-	return streamBytes
+	if s.response.http { // an http.Request has its own copy of the headers
+		cost += httpRequestBytes + s.headers.listBytes
+	}
+	return cost
 }
 
 // context returns the stream's context, creating it on first use.

@@ -18,6 +18,9 @@ func (c *conn) tick(now instant) {
 	if at := c.mu.throttle.checkAt; at != 0 && at <= now {
 		c.checkThrottleLocked(now)
 	}
+	if at := c.mu.streams.shrinkAt; at != 0 && at <= now {
+		c.shrinkTableLocked(now)
+	}
 	lastRead := instant(c.lastRead.Load())
 	if k.pingAt != 0 && lastRead > k.pingAt {
 		k.pingAt = 0
@@ -72,7 +75,9 @@ func (c *conn) armNextLocked(lastRead instant) {
 		stream = s.timer.at
 	}
 	var next instant
-	for _, at := range []instant{stalled, ping, shrink, k.handshakeUntil, stream, c.mu.drain.next(), c.mu.throttle.checkAt} {
+	for _, at := range []instant{
+		stalled, ping, shrink, stream, k.handshakeUntil, c.mu.drain.next(), c.mu.throttle.checkAt, c.mu.streams.shrinkAt,
+	} {
 		if at != 0 && (next == 0 || at < next) {
 			next = at
 		}

@@ -3,6 +3,8 @@ package grpcserver
 import (
 	"slices"
 	"time"
+
+	"keelson/internal/base/memory"
 )
 
 // writeLoop is the writer goroutine. It writes when it is woken, until the connection has ended.
@@ -178,12 +180,14 @@ func (c *conn) scheduleLocked() {
 			continue
 		}
 		o.send.consume(s, n)
-		shared := s.send.shared
+		shared, sent := s.send.shared, s.send.sent
 		s.send.bytes -= n
 		c.mu.keepalive.dataSent = true
 		endStream := s.send.bytes == 0 && s.response.ended && s.response.http && len(s.response.trailer) == 0
 		o.bytes = s.send.appendData(o.begin(c.srv), s.id, n, endStream)
-		c.addQueuedLocked(shared - s.send.shared - n)
+		more := shared - s.send.shared - n
+		c.countQueuedLocked(more)
+		c.memory.Add(memory.Responses, more+s.send.sent-sent)
 		if s.send.bytes > 0 || s.chunks.wanted > 0 {
 			s.markReadyLocked()
 		} else if s.response.ended && s.send.uncompressed == nil {
