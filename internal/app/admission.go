@@ -7,7 +7,6 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/base/vfs"
-	"keelson/internal/server"
 	"keelson/internal/server/admission"
 )
 
@@ -33,14 +32,6 @@ func (m *Member) runAdmission(ctx context.Context) {
 			due = start.Add(m.out.Clock.Now().Sub(start) * sizeShare)
 		}
 	})
-}
-
-// responseBudget returns the value for server.Config.ResponseBudget.
-func (m *Member) responseBudget() int64 {
-	if !m.cfg.Admission.Fair {
-		return server.DefaultResponseBudget
-	}
-	return min(m.cfg.MemoryLimit/4, server.DefaultResponseBudget)
 }
 
 func (m *Member) eachSecond(ctx context.Context, f func()) {

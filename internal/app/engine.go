@@ -32,7 +32,7 @@ func (n *Node) buildGRPC() {
 	}
 	deps := rpc.Deps{
 		KV:          s,
-		Async:       s,
+		Reads:       s.Reads,
 		Lease:       s.Leases,
 		Watch:       watches{n.member.hub, s.Callers()},
 		Cluster:     s.Cluster,
@@ -73,7 +73,7 @@ func (n *Node) buildGRPC() {
 		Account:         who.accounts(),
 		Memory:          n.member.Memory,
 		Identify:        func(r grpcserver.Requester) (string, bool) { return s.Callers().Identity(r) },
-		SourcesPinFiles: s.UnderPressure,
+		SourcesPinFiles: s.SourcesPinFiles,
 	}
 	c.Limits.MaxInflightBytes = int(n.member.plan.connectionWrites)
 	c.Limits.TotalInflightBytes = int(n.member.plan.totalWrites)

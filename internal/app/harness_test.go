@@ -133,18 +133,18 @@ func (r request) send(ctx context.Context, t testing.TB, m *Member) (resp []byte
 		if err := s.Space.CheckQuota(ctx, state.PutCost(&q)); err != nil {
 			return nil, err
 		}
-		f, err = caller.Whole(s.Put(ctx, &q))
+		f, err = caller.Whole(s.Put(caller.Blocking(ctx), &q))
 	case wire.KindDeleteRange:
 		var q wire.DeleteRangeRequest
 		must(t, q.UnmarshalWire(body))
-		f, err = caller.Whole(s.DeleteRange(ctx, &q))
+		f, err = caller.Whole(s.DeleteRange(caller.Blocking(ctx), &q))
 	case wire.KindTxn:
 		var q wire.TxnRequest
 		must(t, q.UnmarshalWire(body))
 		if err := s.Space.CheckQuota(ctx, state.TxnCost(&q)); err != nil {
 			return nil, err
 		}
-		f, err = caller.Whole(s.Txn(ctx, &q))
+		f, err = caller.Whole(s.Txn(caller.Blocking(ctx), &q))
 	case wire.KindCompaction:
 		var q wire.CompactionRequest
 		must(t, q.UnmarshalWire(body))
@@ -152,15 +152,15 @@ func (r request) send(ctx context.Context, t testing.TB, m *Member) (resp []byte
 	case wire.KindRange:
 		var q wire.RangeRequest
 		must(t, q.UnmarshalWire(body))
-		f, err = caller.Whole(s.Range(ctx, &q))
+		f, err = caller.Whole(s.Reads.Range(caller.Blocking(ctx), &q))
 	case wire.KindLeaseGrant:
 		var q wire.LeaseGrantRequest
 		must(t, q.UnmarshalWire(body))
-		_, err = s.Leases.LeaseGrant(ctx, &q)
+		_, err = s.LeaseGrant(caller.Blocking(ctx), &q)
 	case wire.KindLeaseRevoke:
 		var q wire.LeaseRevokeRequest
 		must(t, q.UnmarshalWire(body))
-		_, err = s.Leases.LeaseRevoke(ctx, &q)
+		_, err = s.LeaseRevoke(caller.Blocking(ctx), &q)
 	case wire.KindAlarm:
 		_, err = s.Maintenance.Alarm(ctx, r.msg.(*pb.AlarmRequest))
 	default:

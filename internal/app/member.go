@@ -354,7 +354,6 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 		Admission: admission.Config{Fair: m.cfg.Admission.Fair, MaxQueueTime: m.cfg.Admission.MaxQueueTime,
 			Processors: runtime.GOMAXPROCS(0), HideKeys: !m.cfg.LogKeys, Writes: m.out.Sizes.WindowWrites,
 			WindowBytes: m.plan.writeWindow, OnContention: m.out.OnContention},
-		ResponseBudget: m.responseBudget(),
 	})
 	m.replica, err = m.newReplica()
 	if err != nil {

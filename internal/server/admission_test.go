@@ -20,10 +20,7 @@ import (
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/server/admission"
 	"keelson/internal/server/caller"
-	"keelson/internal/state"
 )
-
-var _ grpcserver.PacedSource = (*rangeSource)(nil)
 
 // peerAt returns a new connection from the given host.
 func peerAt(host byte) *peer.Peer {
@@ -46,7 +43,7 @@ func (f *fixture) backlog() (calls []*told, ids []uint64, greedy *peer.Peer, res
 	await(f.t, stopped, "the apply goroutine")
 	put := func(from *peer.Peer, key string) {
 		c := toldAt(from)
-		id, err := f.PutAsync(putRequest(f.t, &pb.PutRequest{Key: []byte(key)}), c)
+		id, err := start(f.Put, putRequest(f.t, &pb.PutRequest{Key: []byte(key)}), c)
 		must(f.t, err)
 		calls, ids = append(calls, c), append(ids, id)
 	}
@@ -82,7 +79,7 @@ func TestRejectedWritesAreNotApplied(t *testing.T) {
 	f := newFixture(t, true, nil)
 	calls, ids, greedy, resume := f.backlog()
 	kube := toldAt(greedy)
-	_, _, err := f.TxnAsync(txnRequest(t, &pb.TxnRequest{Success: []*pb.RequestOp{
+	_, err := start(f.Txn, txnRequest(t, &pb.TxnRequest{Success: []*pb.RequestOp{
 		{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("/registry/pods/a")}}},
 	}}), kube)
 	must(t, err)
@@ -120,13 +117,11 @@ func TestLimitsCountOnlyWithPermission(t *testing.T) {
 		want error
 	}{{"ann", errs.ErrPermissionDenied}, {"root", nil}, {"root", errs.ErrOverLimit}} {
 		ctx := peer.NewContext(withMeta("token", login(t, f.Server, k.user, k.user[:1])), peerAt(1))
-		_, _, _, err := f.ReadNow(
+		_, _, err := inline(f.Reads.Range,
 			rangeRequest(t, &pb.RangeRequest{Key: []byte("k"), Serializable: true}),
-			caller.FromContext(ctx),
-			nil,
-		)
+			caller.FromContext(ctx))
 		wantErr(t, "get of "+k.user, err, k.want)
-		_, _, err = f.Put(ctx, putRequest(t, &pb.PutRequest{Key: []byte("k")}))
+		_, err = f.Put(caller.Blocking(ctx), putRequest(t, &pb.PutRequest{Key: []byte("k")}))
 		wantErr(t, "put of "+k.user, err, k.want)
 	}
 }
@@ -141,22 +136,16 @@ func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
 func (f *fixture) send(ctx context.Context, m proto.Message) (err error) {
 	switch m := m.(type) {
 	case *pb.PutRequest:
-		_, err = caller.Whole(f.Put(ctx, putRequest(f.t, m)))
+		_, err = caller.Whole(f.Put(caller.Blocking(ctx), putRequest(f.t, m)))
 	case *pb.TxnRequest:
-		r, done := txnRequest(f.t, m), false
-		if state.IsReadOnly(r) {
-			_, done, err = f.TxnNow(r, caller.FromContext(ctx), nil)
-		}
-		if !done {
-			_, err = caller.Whole(f.Txn(ctx, r))
-		}
+		_, err = caller.Whole(f.Txn(caller.Blocking(ctx), txnRequest(f.t, m)))
 	case *pb.RangeRequest:
-		err = f.RangeStream(ctx, rangeRequest(f.t, m), func(src RangeSource) error { src.Close(); return nil })
+		err = f.Reads.RangeStream(ctx, rangeRequest(f.t, m), func(src caller.RangeSource) error { src.Close(); return nil })
 	case *pb.DeleteRangeRequest:
 		var r wire.DeleteRangeRequest
 		body, _ := proto.Marshal(m)
 		must(f.t, r.UnmarshalWire(body))
-		_, err = caller.Whole(f.DeleteRange(ctx, &r))
+		_, err = caller.Whole(f.DeleteRange(caller.Blocking(ctx), &r))
 	}
 	return err
 }
@@ -223,6 +212,7 @@ func TestLanesOfWrites(t *testing.T) {
 // withBulkKeys returns a member with so many keys starting with "k" that reading them all is a bulk read.
 func withBulkKeys(t *testing.T) *fixture {
 	f := newFixture(t, true, nil)
+	const bulkKeys = 10_000
 	for i := range bulkKeys/100 + 1 {
 		txn := &pb.TxnRequest{}
 		for j := range 100 {
@@ -231,7 +221,7 @@ func withBulkKeys(t *testing.T) *fixture {
 				&pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: fmt.Append(nil, "k", i, j)}}},
 			)
 		}
-		_, err := caller.Whole(f.Txn(t.Context(), txnRequest(t, txn)))
+		_, err := caller.Whole(f.Txn(caller.Blocking(t.Context()), txnRequest(t, txn)))
 		must(t, err)
 	}
 	return f
@@ -249,11 +239,11 @@ func TestEachBulkReadWaits(t *testing.T) {
 		f := withBulkKeys(t)
 		late := f.clock.Now().Add(5 * time.Second)
 		f.tickQueues(late) // no period ends after this
-		take := func(host byte) func() {
-			r := reader{from: admission.Origin{Peer: peerAt(host)}, bulk: true}
-			release, err := f.takeSlot(t.Context(), r, admission.Ticket{})
+		take := func(host byte) (release func()) {
+			other, err := f.Reads.Range(caller.Blocking(peer.NewContext(t.Context(), peerAt(host))), rangeRequest(t, all))
 			must(t, err)
-			return release
+			defer other.Release()
+			return other.Source.(grpcserver.PacedSource).AwaitTurn(1, nil)
 		}
 		release := take(1)
 		defer take(3)() // the reserve
@@ -265,7 +255,7 @@ func TestEachBulkReadWaits(t *testing.T) {
 			}
 		}
 		f.tickQueues(late)
-		f.clock.Advance(appliedWait)
+		f.clock.Advance(time.Second) // the longest that the response to a write waits
 		if !writes {
 			release()
 		}
@@ -286,7 +276,7 @@ func TestQueuedWritesTimeOutAsInEtcd(t *testing.T) {
 		f.Queues.Applied(&admission.Ticket{}, 0, start.Add(waited)) // the cluster is busy, not down
 		f.tickQueues(start.Add(waited))
 	}
-	f.respondTimedOut(f.waiters.takeAsync(start.Add(time.Hour)), start.Add(timeout))
+	f.respondTimedOut(start.Add(time.Hour), start.Add(timeout))
 	const queued = 900
 	want := f.leader.TimeoutError(start)
 	wantErr(t, "put that was still queued at the request timeout", calls[queued].once(t).err, want)

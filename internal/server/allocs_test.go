@@ -20,22 +20,19 @@ type quietCompletion struct {
 	from *peer.Peer
 }
 
-func (c *quietCompletion) Respond(_ []byte, _ *wire.Frame, err error) {
+func (c *quietCompletion) Respond(r caller.Response, err error) {
 	if err != nil {
 		c.err = err
 	}
+	r.Release()
 	c.all.Done()
 }
-func (c *quietCompletion) RespondFrom(src RangeSource) {
-	src.Close()
-	c.all.Done()
-}
-func (c *quietCompletion) Keep([]byte)      {}
-func (c *quietCompletion) Flusher() Flusher { return c }
-func (c *quietCompletion) Flush()           {}
-func (c *quietCompletion) Peer() *peer.Peer { return c.from }
+func (c *quietCompletion) Keep([]byte)             {}
+func (c *quietCompletion) Flusher() caller.Flusher { return c }
+func (c *quietCompletion) Flush()                  {}
+func (c *quietCompletion) Peer() *peer.Peer        { return c.from }
 
-// TestPutAllocations limits the allocations of a put along its whole path: PutAsync, raft, a log on a simulated
+// TestPutAllocations limits the allocations of a put along its whole path: Put, raft, a log on a simulated
 // disk, the state machine and the response.
 func TestPutAllocations(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.Checkpointing.Entries = 1 << 40 })
@@ -49,11 +46,12 @@ func TestPutAllocations(t *testing.T) {
 	}
 	next := 0
 	c := quietCompletion{from: peerAt(1)}
+	call := &caller.Call{Client: &c, Completion: &c}
 	puts := func(n int) func() {
 		return func() {
 			c.all.Add(n)
 			for range n {
-				if _, err := f.PutAsync(reqs[next%keys], &c); err != nil {
+				if _, err := f.Put(call, reqs[next%keys]); err != nil {
 					t.Fatal(err)
 				}
 				next++

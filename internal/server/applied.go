@@ -1,10 +1,12 @@
 package server
 
 import (
+	"bytes"
 	"time"
 
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
 )
 
@@ -25,18 +27,19 @@ func (s *Server) respondAll() {
 	now := s.cfg.Clock.Now()
 	for i := range s.responses {
 		a := &s.responses[i]
+		if a.to > 0 {
+			a.out.resp.Bytes = s.encoded[a.from:a.to]
+		}
 		if a.w.to == nil {
+			a.out.resp.Bytes = bytes.Clone(a.out.resp.Bytes) // the next batch reuses the buffer
 			a.w.done <- a.out
 		} else {
-			if a.to > 0 {
-				a.out.msg = s.encoded[a.from:a.to]
-			}
-			s.flushers.add(s.finish(a.w, a.out, now))
+			s.finish(&s.batch, a.w, a.out, now)
 			s.waiters.reuse(a.w)
 		}
 		*a = pendingResponse{}
 	}
-	s.flushers.flush()
+	s.batch.Flush()
 	s.responses = s.responses[:0]
 	s.encoded = s.encoded[:0]
 	if cap(s.encoded) > keepEncoded {
@@ -49,7 +52,7 @@ func (s *Server) respondAll() {
 func (s *Server) respondFailed() {
 	for i := range s.responses {
 		a := &s.responses[i]
-		a.out.drop()
+		a.out.resp.Release()
 		*a = pendingResponse{w: a.w, out: outcome{err: errs.ErrStopped}}
 	}
 	s.respondAll()
@@ -67,7 +70,7 @@ func (s *Server) prepare(res *state.Result, at span) (size int) {
 		return 0
 	}
 	if res.Unread != nil && res.Err == nil && !full {
-		s.ticketApplied(s.waiters.find(res.ID), at)
+		s.ticketApplied(s.waiters.markApplied(res.ID), at)
 		s.deferred = append(s.deferred, deferredResponse{res.ID, at, s.header(res.Revision), res.Unread})
 		return 0
 	}
@@ -79,24 +82,22 @@ func (s *Server) prepare(res *state.Result, at span) (size int) {
 	out := outcome{err: res.Err, at: at}
 	from := len(s.encoded)
 	if out.err == nil {
-		if w.to != nil && s.encodeSmall(res) {
+		if s.encodeSmall(res) {
 			size = len(s.encoded) - from
 		} else {
-			out.frame = s.encode(res)
-			if out.frame == nil {
+			out.resp.Frame = s.encode(res)
+			if out.resp.Frame == nil {
 				kept := *res
 				out.res = &kept
 			} else {
-				size = len(out.frame.Bytes())
+				size = out.resp.Size()
 			}
 		}
 	}
 	// As in etcd, a request that was admitted just before the quota ran out takes effect, and
 	// its response is NOSPACE.
 	if full {
-		if out.frame != nil {
-			out.frame.Free()
-		}
+		out.resp.Release()
 		out = outcome{err: errs.ErrNoSpace, at: at}
 		s.encoded = s.encoded[:from]
 	}
@@ -115,11 +116,11 @@ func (s *Server) encodeSmall(res *state.Result) bool {
 	switch {
 	case res.Kind == wire.KindPut && len(res.PrevKVs) == 0:
 		s.encoded = wire.AppendPutResponse(s.encoded, h, nil)
-	case res.Kind == wire.KindPut && len(res.PrevKVs[0]) <= smallMessage:
+	case res.Kind == wire.KindPut && len(res.PrevKVs[0]) <= caller.SmallResponse:
 		s.encoded = wire.AppendPutResponse(s.encoded, h, res.PrevKVs[0])
 	case res.Kind == wire.KindDeleteRange && len(res.PrevKVs) == 0:
 		s.encoded = wire.AppendDeleteRangeResponse(s.encoded, h, res.Deleted, nil)
-	case res.Kind == wire.KindTxn && len(res.Responses) <= smallMessage:
+	case res.Kind == wire.KindTxn && len(res.Responses) <= caller.SmallResponse:
 		s.encoded = wire.AppendTxnResponse(s.encoded, h, res.Succeeded, res.Responses)
 	case res.Kind == wire.KindLeaseGrant: // same field numbers as a keepalive response
 		s.encoded = wire.AppendLeaseKeepAliveResponse(s.encoded, h, res.Granted.ID, res.Granted.TTL)

@@ -20,6 +20,8 @@ import (
 type Applier struct {
 	s     *Server
 	tasks chan func() // see Server.OnApply
+	// underPressure is Server.isUnderPressure, kept here so that a batch does not allocate it.
+	underPressure func(id uint64) bool
 
 	// Owned by the goroutine that runs Apply: see "A write" in doc.go.
 	appliedTerm base.Term
@@ -34,7 +36,7 @@ var (
 )
 
 func newApplier(s *Server) *Applier {
-	a := &Applier{s: s, tasks: make(chan func(), 16), appliedTerm: s.cfg.AppliedTerm}
+	a := &Applier{s: s, tasks: make(chan func(), 16), underPressure: s.isUnderPressure, appliedTerm: s.cfg.AppliedTerm}
 	a.showAlarms()
 	return a
 }
@@ -47,7 +49,7 @@ func (a *Applier) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfStat
 	from := start
 	var ops state.Operations
 	compacted := int64(mvcc.NeverCompacted)
-	s.cfg.Machine.BeginBatch()
+	s.cfg.Machine.BeginBatch(a.underPressure)
 	for _, e := range ents {
 		res, err := s.cfg.Machine.Apply(e, s.waiters.has)
 		if err != nil {
@@ -87,7 +89,7 @@ func (a *Applier) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfStat
 	if compacted != mvcc.NeverCompacted {
 		s.cfg.Hub.Compacted(compacted)
 	}
-	s.reads.AppliedTo(base.Index(index))
+	s.rounds.AppliedTo(base.Index(index))
 	s.wakeIf(s.Queues.Dispatch(from))
 	s.respondAll()
 	s.respondDeferred()
@@ -136,7 +138,7 @@ func (a *Applier) warnOfV2Write(e *pb.Entry) {
 
 // firstOfTerm is called for the empty entry that a new leader proposes first.
 func (a *Applier) firstOfTerm(term base.Term) {
-	a.s.reads.AskAgain() // a leader responds to read-index requests only after this entry
+	a.s.rounds.AskAgain() // a leader responds to read-index requests only after this entry
 	if a.s.Leases.FirstOfTerm(term) {
 		a.s.Versions.Elected()
 	}

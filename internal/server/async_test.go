@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"sync"
 	"testing"
 	"time"
@@ -16,6 +15,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/server/caller"
 	"keelson/internal/state"
@@ -25,6 +25,7 @@ import (
 // told implements both Completion and Flusher. It counts responses and flushes.
 type told struct {
 	caller.Client
+	account *memory.Account
 	got     chan reply
 	flusher *flushes
 	mu      sync.Mutex
@@ -33,8 +34,9 @@ type told struct {
 }
 
 type reply struct {
-	msg []byte
-	err error
+	msg      []byte
+	err      error
+	streamed bool // the response was a source
 }
 
 type flushes struct {
@@ -57,20 +59,72 @@ func (c *told) Peer() *peer.Peer {
 
 func newTold() *told { return &told{got: make(chan reply, 8), flusher: &flushes{}} }
 
-func (c *told) Respond(msg []byte, large *wire.Frame, err error) {
-	if large != nil {
-		msg = large.Bytes()
+func (c *told) Respond(r caller.Response, err error) {
+	got := reply{err: err, streamed: r.Source != nil}
+	if err == nil {
+		got.msg, got.err = r.AppendTo(nil)
 	}
 	c.mu.Lock()
 	c.n++
 	c.mu.Unlock()
-	c.got <- reply{append([]byte(nil), msg...), err}
+	c.got <- got
 }
 
-func (c *told) RespondFrom(src RangeSource) {
-	defer src.Close()
-	msg, err := io.ReadAll(src)
-	c.Respond(msg, nil, err)
+// Memory returns the account that the call is charged to.
+func (c *told) Memory() *memory.Account { return c.account }
+
+// client is the client's end of a call that must not block.
+type client interface {
+	caller.Client
+	caller.Completion
+	Memory() *memory.Account
+}
+
+// start makes a request as a connection's reader does, and returns its ID if it is pending. An immediate response goes
+// to c as well.
+func start[R any](serve func(*caller.Call, R) (caller.Response, error), r R, c client) (id uint64, err error) {
+	call := &caller.Call{Client: c, Completion: c, Memory: c.Memory()}
+	resp, err := serve(call, r)
+	if err == nil && call.Pending == 0 {
+		c.Respond(resp, nil)
+	}
+	return call.Pending, err
+}
+
+// inline makes a request that must not block. ok is false if it got neither a response nor an error at once.
+func inline[R any](
+	serve func(*caller.Call, R) (caller.Response, error),
+	r R,
+	from caller.Client,
+) (msg []byte, ok bool, err error) {
+	call := &caller.Call{Client: from, Completion: newTold()}
+	resp, err := serve(call, r)
+	switch {
+	case call.Pending != 0 || errors.Is(err, caller.ErrWouldBlock):
+		return nil, false, nil
+	case err == nil:
+		msg, err = resp.AppendTo(nil)
+	}
+	return msg, true, err
+}
+
+// decoded decodes the result of a blocking request into m.
+func decoded[M proto.Message](m M, resp caller.Response, err error) (M, error) {
+	if err != nil {
+		return m, err
+	}
+	msg, err := resp.AppendTo(nil)
+	return m, errors.Join(err, proto.Unmarshal(msg, m))
+}
+
+func (s *Server) leaseGrant(ctx context.Context, r *wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	resp, err := s.LeaseGrant(caller.Blocking(ctx), r)
+	return decoded(&pb.LeaseGrantResponse{}, resp, err)
+}
+
+func (s *Server) leaseRevoke(ctx context.Context, r *wire.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	resp, err := s.LeaseRevoke(caller.Blocking(ctx), r)
+	return decoded(&pb.LeaseRevokeResponse{}, resp, err)
 }
 
 func (c *told) Keep(raw []byte) {
@@ -79,7 +133,7 @@ func (c *told) Keep(raw []byte) {
 	c.mu.Unlock()
 }
 
-func (c *told) Flusher() Flusher { return c.flusher }
+func (c *told) Flusher() caller.Flusher { return c.flusher }
 
 // once waits for the response and checks that there is only one.
 func (c *told) once(t *testing.T) reply {
@@ -121,7 +175,7 @@ func TestAsyncBatch(t *testing.T) {
 		c := newTold()
 		c.flusher = flusher
 		all = append(all, c)
-		id, err := f.PutAsync(putRequest(t, &pb.PutRequest{Key: fmt.Append(nil, i), Value: []byte("v")}), c)
+		id, err := start(f.Put, putRequest(t, &pb.PutRequest{Key: fmt.Append(nil, i), Value: []byte("v")}), c)
 		must(t, err)
 		if id == 0 || string(c.raw) == "" {
 			t.Fatalf("got request ID %d and kept bytes %q, want both to be set", id, string(c.raw))
@@ -139,22 +193,19 @@ func TestAsyncBatch(t *testing.T) {
 		f.Abandon(0, context.Canceled) // an unknown ID
 	}
 	del, txn := newTold(), newTold()
-	_, err := f.DeleteRangeAsync(
+	_, err := start(f.DeleteRange,
 		&wire.DeleteRangeRequest{Raw: mustMarshal(t, &pb.DeleteRangeRequest{Key: []byte("1"), PrevKv: true})},
 		del,
 	)
 	must(t, err)
-	_, ok, err := f.TxnAsync(txnRequest(t, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{
+	_, err = start(f.Txn, txnRequest(t, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{
 		RequestPut: &pb.PutRequest{
 			Key:   []byte("x"),
-			Value: make([]byte, 3*smallMessage),
+			Value: make([]byte, 3*caller.SmallResponse),
 		},
 	}}, {Request: &pb.RequestOp_RequestRange{
 		RequestRange: &pb.RangeRequest{Key: []byte("x")}}}}}), txn)
 	must(t, err)
-	if !ok {
-		t.Fatal("a writing transaction was declined, want it accepted asynchronously")
-	}
 	f.Submit()
 	var d pb.DeleteRangeResponse
 	must(t, proto.Unmarshal(del.once(t).msg, &d))
@@ -192,13 +243,13 @@ func TestAsyncEnds(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			f := newFixture(t, false, nil)
 			w, r := newTold(), newTold()
-			id, err := f.PutAsync(putRequest(t, put), w)
+			id, err := start(f.Put, putRequest(t, put), w)
 			must(t, err)
 			f.Submit()
-			rid, ok, err := f.RangeAsync(rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), r)
+			rid, err := start(f.Reads.Range, rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), r)
 			must(t, err)
-			if !ok {
-				t.Fatal("a read of one key was declined, want it accepted asynchronously")
+			if rid == 0 {
+				t.Fatal("a read of one key without a leader is not pending")
 			}
 			for _, n := range []uint64{id, rid, id, rid} { // the second calls have no effect
 				f.Abandon(n, c.cause)
@@ -213,10 +264,10 @@ func TestAsyncEnds(t *testing.T) {
 	t.Run("request timeout", func(t *testing.T) {
 		f := newFixture(t, false, nil)
 		w, r := newTold(), newTold()
-		_, err := f.PutAsync(putRequest(t, put), w)
+		_, err := start(f.Put, putRequest(t, put), w)
 		must(t, err)
 		f.Submit()
-		_, _, err = f.RangeAsync(rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), r)
+		_, err = start(f.Reads.Range, rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), r)
 		must(t, err)
 		if got := advanceUntil(f, time.Second, w.got, "the timeout"); !errors.Is(got.err, errs.ErrRawDeadline) {
 			t.Fatalf("write that timed out: got error %v, want %v", got.err, errs.ErrRawDeadline)
@@ -228,10 +279,10 @@ func TestAsyncEnds(t *testing.T) {
 	t.Run("stop", func(t *testing.T) {
 		f := newFixture(t, false, nil)
 		w, r := newTold(), newTold()
-		_, err := f.PutAsync(putRequest(t, put), w)
+		_, err := start(f.Put, putRequest(t, put), w)
 		must(t, err)
 		f.Submit()
-		_, _, err = f.RangeAsync(rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), r)
+		_, err = start(f.Reads.Range, rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), r)
 		must(t, err)
 		f.stop()
 		for _, d := range []*told{w, r} {
@@ -240,26 +291,26 @@ func TestAsyncEnds(t *testing.T) {
 			}
 		}
 		late := newTold()
-		if _, err := f.PutAsync(putRequest(t, put), late); !errors.Is(err, errs.ErrStopped) {
-			t.Fatalf("PutAsync after shutdown: got error %v, want %v", err, errs.ErrStopped)
+		if _, err := start(f.Put, putRequest(t, put), late); !errors.Is(err, errs.ErrStopped) {
+			t.Fatalf("Put after shutdown: got error %v, want %v", err, errs.ErrStopped)
 		}
 	})
 	t.Run("too large", func(t *testing.T) {
 		f := newFixture(t, true, func(c *Config) { c.MaxRequestBytes = 100 })
-		if _, err := f.PutAsync(
+		if _, err := start(f.Put,
 			putRequest(t, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 200)}),
 			newTold(),
 		); !errors.Is(
 			err,
 			errs.ErrRequestTooLarge,
 		) {
-			t.Fatalf("PutAsync above the size limit: got error %v, want %v", err, errs.ErrRequestTooLarge)
+			t.Fatalf("Put above the size limit: got error %v, want %v", err, errs.ErrRequestTooLarge)
 		}
 	})
 	t.Run("refused by the machine", func(t *testing.T) {
 		f := newFixture(t, true, nil)
 		w := newTold()
-		_, err := f.PutAsync(putRequest(t, &pb.PutRequest{Key: []byte("k"), Lease: 99}), w)
+		_, err := start(f.Put, putRequest(t, &pb.PutRequest{Key: []byte("k"), Lease: 99}), w)
 		must(t, err)
 		f.Submit()
 		if got := w.once(t); !errors.Is(got.err, errs.ErrLeaseNotFound) {
@@ -267,6 +318,14 @@ func TestAsyncEnds(t *testing.T) {
 		}
 	})
 }
+
+// These are the limits of package readsvc for reading inline, and the keys in the first message of a stream.
+const (
+	smallRange     = 64
+	smallTxn       = 16
+	sourceBytes    = 128 << 10
+	firstChunkKeys = 10
+)
 
 // TestReadsNow checks that a single member serves small reads inline, and declines reads that are large or
 // need the other members.
@@ -277,29 +336,26 @@ func TestReadsNow(t *testing.T) {
 	}
 	read := func(p *pb.RangeRequest) (*pb.RangeResponse, bool) {
 		t.Helper()
-		msg, large, ok, err := f.ReadNow(rangeRequest(t, p), nil, nil)
+		msg, ok, err := inline(f.Reads.Range, rangeRequest(t, p), nil)
 		must(t, err)
-		if large != nil {
-			msg = large.Bytes()
-		}
 		var r pb.RangeResponse
 		must(t, proto.Unmarshal(msg, &r))
 		return &r, ok
 	}
 	if r, ok := read(&pb.RangeRequest{Key: []byte("k001")}); !ok || len(r.Kvs) != 1 {
-		t.Fatalf("ReadNow of one key: got ok = %v and %v, want true and 1 pair", ok, r)
+		t.Fatalf("Range of one key: got ok = %v and %v, want true and 1 pair", ok, r)
 	}
 	if r, ok := read(
 		&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Limit: 5},
 	); !ok || len(r.Kvs) != 5 ||
 		r.Count != 2*smallRange {
-		t.Fatalf("ReadNow with limit 5: got ok = %v and %v, want true, 5 pairs and count %d", ok, r, 2*smallRange)
+		t.Fatalf("Range with limit 5: got ok = %v and %v, want true, 5 pairs and count %d", ok, r, 2*smallRange)
 	}
 	if r, ok := read(
 		&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true},
 	); !ok ||
 		r.Count != 2*smallRange {
-		t.Fatalf("ReadNow with CountOnly: got ok = %v and %v, want true and count %d", ok, r, 2*smallRange)
+		t.Fatalf("Range with CountOnly: got ok = %v and %v, want true and count %d", ok, r, 2*smallRange)
 	}
 	for name, p := range map[string]*pb.RangeRequest{
 		"all":          {Key: []byte("k"), RangeEnd: []byte("l")},
@@ -308,7 +364,7 @@ func TestReadsNow(t *testing.T) {
 		"old revision": {Key: []byte("k"), RangeEnd: []byte("l"), Limit: 5, Revision: 9},
 	} {
 		if _, ok := read(p); ok {
-			t.Errorf("%s: ReadNow served the read on the caller's goroutine, want it declined", name)
+			t.Errorf("%s: Range served the read on the caller's goroutine, want it declined", name)
 		}
 	}
 	get := func(n int) *pb.TxnRequest {
@@ -321,20 +377,20 @@ func TestReadsNow(t *testing.T) {
 		}
 		return r
 	}
-	if _, ok, err := f.TxnNow(txnRequest(t, get(2)), nil, nil); !ok || err != nil {
-		t.Fatalf("TxnNow = %v, %v; want true, nil", ok, err)
+	if _, ok, err := inline(f.Txn, txnRequest(t, get(2)), nil); !ok || err != nil {
+		t.Fatalf("Txn = %v, %v; want true, nil", ok, err)
 	}
-	if _, ok, _ := f.TxnNow(txnRequest(t, get(smallTxn+1)), nil, nil); ok {
+	if _, ok, _ := inline(f.Txn, txnRequest(t, get(smallTxn+1)), nil); ok {
 		t.Fatal("a large transaction was read on the caller's goroutine")
 	}
 	other := newFixture(t, false, nil)
 	one := &pb.RangeRequest{Key: []byte("k")}
-	if _, _, ok, _ := other.ReadNow(rangeRequest(t, one), nil, nil); ok {
-		t.Fatal("ReadNow served a linearizable read without a leader")
+	if _, ok, _ := inline(other.Reads.Range, rangeRequest(t, one), nil); ok {
+		t.Fatal("Range served a linearizable read without a leader")
 	}
 	one.Serializable = true
-	if _, _, ok, err := other.ReadNow(rangeRequest(t, one), nil, nil); !ok || err != nil {
-		t.Fatalf("serializable ReadNow = %v, %v; want true, nil", ok, err)
+	if _, ok, err := inline(other.Reads.Range, rangeRequest(t, one), nil); !ok || err != nil {
+		t.Fatalf("serializable Range = %v, %v; want true, nil", ok, err)
 	}
 	if !other.Space.HasSpace(1) {
 		t.Fatal("HasSpace = false without a quota")
@@ -348,21 +404,21 @@ func TestAsyncReadsShareARound(t *testing.T) {
 	l := c.leader()
 	result(c, "a put", later(func() error {
 		_, err := caller.Whole(
-			l.Put(context.Background(), putRequest(t, &pb.PutRequest{Key: []byte("k"), Value: []byte("v")})),
+			l.Put(caller.Blocking(context.Background()), putRequest(t, &pb.PutRequest{Key: []byte("k"), Value: []byte("v")})),
 		)
 		return err
 	}))
 	for _, nd := range c.all() {
-		if _, _, ok, _ := nd.ReadNow(rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), nil, nil); ok {
-			t.Fatal("ReadNow served a linearizable read in a cluster of three without asking a quorum")
+		if _, ok, _ := inline(nd.Reads.Range, rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), nil); ok {
+			t.Fatal("Range served a linearizable read in a cluster of three without asking a quorum")
 		}
 		var all []*told
 		for range 20 {
 			d := newTold()
 			all = append(all, d)
-			_, ok, err := nd.RangeAsync(rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), d)
-			if !ok || err != nil {
-				t.Fatalf("ok, err = %v, %v; want true, nil", ok, err)
+			id, err := start(nd.Reads.Range, rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), d)
+			if id == 0 || err != nil {
+				t.Fatalf("Range: got ID %d and error %v, want it to be pending", id, err)
 			}
 		}
 		for _, d := range all {
@@ -381,7 +437,7 @@ func TestAsyncReadsShareARound(t *testing.T) {
 // TTL is in the log.
 func TestRenewNow(t *testing.T) {
 	f := newFixture(t, true, nil)
-	res, err := f.Leases.LeaseGrant(t.Context(), &wire.LeaseGrantRequest{TTL: 60})
+	res, err := f.leaseGrant(t.Context(), &wire.LeaseGrantRequest{TTL: 60})
 	must(t, err)
 	if ttl, ok, err := f.Leases.RenewNow(nil, base.LeaseID(res.ID)); !ok || err != nil || ttl != 60 {
 		t.Fatalf("RenewNow = %v, %v, %v; want 60, true, nil", ttl, ok, err)
@@ -403,14 +459,14 @@ func TestReadAllocations(t *testing.T) {
 	f := newFixture(t, true, nil)
 	must(t, f.put(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 100)}))
 	r := rangeRequest(t, &pb.RangeRequest{Key: []byte("k")})
-	dst := make([]byte, 0, 4096)
+	c := &caller.Call{}
 	n := testing.AllocsPerRun(100, func() {
-		if _, _, ok, err := f.ReadNow(r, nil, dst); !ok || err != nil {
-			t.Fatalf("ReadNow = %v, %v; want true, nil", ok, err)
+		if resp, err := f.Reads.Range(c, r); resp.Bytes == nil || err != nil {
+			t.Fatalf("Range = %v, %v; want a response in the scratch buffer", resp, err)
 		}
 	})
 	if n > 4 {
-		t.Errorf("got %v allocations per ReadNow, want at most 4", n)
+		t.Errorf("got %v allocations per Range, want at most 4", n)
 	}
 }
 

@@ -99,34 +99,34 @@ func TestPermissionsOnEveryWay(t *testing.T) {
 		what := row.key + " with " + row.token
 		ctx := withMeta("authorization", row.token)
 		p := &pb.PutRequest{Key: []byte(row.key)}
-		_, err := caller.Whole(f.Put(ctx, putRequest(t, p)))
+		_, err := caller.Whole(f.Put(caller.Blocking(ctx), putRequest(t, p)))
 		wantErr(t, "put "+what, err, row.want)
 		c := toldAs(row.token)
-		if _, err = f.PutAsync(putRequest(t, p), c); err == nil {
+		if _, err = start(f.Put, putRequest(t, p), c); err == nil {
 			f.Submit()
 			err = c.once(t).err
 		}
 		wantErr(t, "async put "+what, err, row.want)
 
 		r := rangeRequest(t, &pb.RangeRequest{Key: []byte(row.key)})
-		_, err = caller.Whole(f.Range(ctx, r))
+		_, err = caller.Whole(f.Reads.Range(caller.Blocking(ctx), r))
 		wantErr(t, "range "+what, err, row.want)
-		_, _, ok, err := f.ReadNow(r, toldAs(row.token), nil)
+		_, ok, err := inline(f.Reads.Range, r, toldAs(row.token))
 		wantErr(t, "range at once "+what, err, row.want)
 		if !ok {
 			t.Errorf("range %s was declined, want it served at once", what)
 		}
-		err = f.RangeStream(ctx, r, func(s RangeSource) error { s.Close(); return nil })
+		err = f.Reads.RangeStream(ctx, r, func(s caller.RangeSource) error { s.Close(); return nil })
 		wantErr(t, "stream "+what, err, row.want)
 
 		x := txnRequest(t, &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte(row.key)}}})
-		_, err = caller.Whole(f.Txn(ctx, x))
+		_, err = caller.Whole(f.Txn(caller.Blocking(ctx), x))
 		wantErr(t, "txn "+what, err, row.want)
-		_, _, err = f.TxnNow(x, toldAs(row.token), nil)
+		_, _, err = inline(f.Txn, x, toldAs(row.token))
 		wantErr(t, "txn at once "+what, err, row.want)
 	}
 	if _, err := caller.Whole(
-		f.Put(context.Background(), putRequest(t, &pb.PutRequest{Key: []byte("ann/1")})),
+		f.Put(caller.Blocking(context.Background()), putRequest(t, &pb.PutRequest{Key: []byte("ann/1")})),
 	); !errors.Is(
 		err,
 		errs.ErrUserEmpty,
@@ -142,11 +142,11 @@ func TestWhoMayWhat(t *testing.T) {
 	enableAuth(t, f.Server)
 	ann, root := withMeta("token", login(t, f.Server, "ann", "a")), withMeta("token", login(t, f.Server, "root", "r"))
 	grant := func(ctx context.Context, id base.LeaseID) error {
-		_, err := f.Leases.LeaseGrant(ctx, &wire.LeaseGrantRequest{ID: id, TTL: 60})
+		_, err := f.leaseGrant(ctx, &wire.LeaseGrantRequest{ID: id, TTL: 60})
 		return err
 	}
 	must(t, grant(root, 7))
-	_, err := caller.Whole(f.Put(root, putRequest(t, &pb.PutRequest{Key: []byte("bob/1"), Lease: 7})))
+	_, err := caller.Whole(f.Put(caller.Blocking(root), putRequest(t, &pb.PutRequest{Key: []byte("bob/1"), Lease: 7})))
 	must(t, err)
 	one := func(_ any, err error) error { return err }
 	for _, row := range []struct {
@@ -225,7 +225,7 @@ func TestWhoMayWhat(t *testing.T) {
 			return one(f.Compact(ctx, &r))
 		}, errs.ErrUserEmpty, errs.ErrPermissionDenied},
 		{"revoke", func(ctx context.Context) error {
-			return one(f.Leases.LeaseRevoke(ctx, &wire.LeaseRevokeRequest{ID: 7}))
+			return one(f.leaseRevoke(ctx, &wire.LeaseRevokeRequest{ID: 7}))
 		}, errs.ErrUserEmpty, errs.ErrPermissionDenied},
 	} {
 		wantErr(t, row.what+" without a user", row.call(context.Background()), row.noUser)
@@ -268,16 +268,16 @@ func TestWhoReadsALease(t *testing.T) {
 			Perm: &authpb.Permission{PermType: authpb.READ, Key: []byte("bob/1")}},
 	)
 	must(t, err)
-	_, err = f.Leases.LeaseGrant(root, &wire.LeaseGrantRequest{ID: 7, TTL: 60})
+	_, err = f.leaseGrant(root, &wire.LeaseGrantRequest{ID: 7, TTL: 60})
 	must(t, err)
-	_, err = caller.Whole(f.Put(root, putRequest(t, &pb.PutRequest{Key: []byte("bob/1"), Lease: 7})))
+	_, err = caller.Whole(f.Put(caller.Blocking(root), putRequest(t, &pb.PutRequest{Key: []byte("bob/1"), Lease: 7})))
 	must(t, err)
 	ann := withMeta("token", login(t, f.Server, "ann", "a"))
 	_, err = f.Leases.LeaseTimeToLive(ann, &wire.LeaseTimeToLiveRequest{ID: 7, Keys: true})
 	must(t, err)
 	_, err = f.Leases.LeaseRenew(ann, 7)
 	wantErr(t, "renew", err, errs.ErrPermissionDenied)
-	_, err = f.Leases.LeaseRevoke(ann, &wire.LeaseRevokeRequest{ID: 7})
+	_, err = f.leaseRevoke(ann, &wire.LeaseRevokeRequest{ID: 7})
 	wantErr(t, "revoke", err, errs.ErrPermissionDenied)
 }
 
@@ -286,9 +286,9 @@ func TestLeaseEndsUnderAuth(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
 	enableAuth(t, f.Server)
 	root := withMeta("token", login(t, f.Server, "root", "r"))
-	_, err := f.Leases.LeaseGrant(root, &wire.LeaseGrantRequest{ID: 7, TTL: 2})
+	_, err := f.leaseGrant(root, &wire.LeaseGrantRequest{ID: 7, TTL: 2})
 	must(t, err)
-	_, err = caller.Whole(f.Put(root, putRequest(t, &pb.PutRequest{Key: []byte("k"), Lease: 7})))
+	_, err = caller.Whole(f.Put(caller.Blocking(root), putRequest(t, &pb.PutRequest{Key: []byte("k"), Lease: 7})))
 	must(t, err)
 	gone, _ := f.cfg.Machine.Leases.Gone(7)
 	advanceUntil(f, 500*time.Millisecond, gone, "the lease to end")
@@ -318,7 +318,7 @@ func TestCommonName(t *testing.T) {
 		return peer.NewContext(withMeta(pairs...), &peer.Peer{AuthInfo: info})
 	}
 	put := func(ctx context.Context) error {
-		_, err := caller.Whole(f.Put(ctx, putRequest(t, &pb.PutRequest{Key: []byte("ann/1")})))
+		_, err := caller.Whole(f.Put(caller.Blocking(ctx), putRequest(t, &pb.PutRequest{Key: []byte("ann/1")})))
 		return err
 	}
 	wantErr(t, "ann", put(as("ann")), nil)
@@ -339,21 +339,24 @@ func TestTokenIsAhead(t *testing.T) {
 	token := fmt.Sprintf("abcdefghijklmnop.%d", f.Applied()) // the index of the next entry
 	for what, err := range map[string]error{
 		"put": func() error {
-			_, err := f.PutAsync(putRequest(t, &pb.PutRequest{Key: []byte("k")}), toldAs(token))
+			_, err := start(f.Put, putRequest(t, &pb.PutRequest{Key: []byte("k")}), toldAs(token))
 			return err
 		}(),
-		"grant": func() error { _, err := f.LeaseGrantAsync(&wire.LeaseGrantRequest{TTL: 5}, toldAs(token)); return err }(),
+		"grant": func() error {
+			_, err := start(f.LeaseGrant, &wire.LeaseGrantRequest{TTL: 5}, toldAs(token))
+			return err
+		}(),
 	} {
-		wantErr(t, what, err, auth.ErrAhead)
+		wantErr(t, what, err, caller.ErrWouldBlock)
 	}
 	r := rangeRequest(t, &pb.RangeRequest{Key: []byte("k")})
-	if _, _, ok, _ := f.ReadNow(r, toldAs(token), nil); ok {
+	if _, ok, _ := inline(f.Reads.Range, r, toldAs(token)); ok {
 		t.Error("a read was served inline")
 	}
 	if _, ok := f.Callers().WatchRejectionNow(toldAs(token), base.KeyRange{}); ok {
 		t.Error("a watch was checked inline")
 	}
-	_, err := caller.Whole(f.Range(withMeta("token", token), r))
+	_, err := caller.Whole(f.Reads.Range(caller.Blocking(withMeta("token", token)), r))
 	wantErr(t, "an unknown token", err, errs.ErrInvalidAuthToken)
 }
 
@@ -367,7 +370,7 @@ func TestTokensOfMembers(t *testing.T) {
 	result(c, "a login", later(func() error { token = login(t, l.Server, "ann", "a"); return nil }))
 	for _, nd := range c.all() {
 		must(t, result(c, "a read", later(func() error {
-			_, err := caller.Whole(nd.Range(withMeta("token", token), rangeRequest(t, &pb.RangeRequest{Key: []byte("ann/1")})))
+			_, err := caller.Whole(nd.Reads.Range(caller.Blocking(withMeta("token", token)), rangeRequest(t, &pb.RangeRequest{Key: []byte("ann/1")})))
 			return err
 		})))
 	}
@@ -382,22 +385,14 @@ func TestTokensOfMembers(t *testing.T) {
 	}
 }
 
-// TestRightsChangeWhileReading checks that a read that had to wait is checked against the permissions in effect
-// when the read ends.
-func TestRightsChangeWhileReading(t *testing.T) {
-	s := auth.NewStore()
-	r := &read{req: wire.RangeRequest{Key: []byte("k")}}
-	if err := r.checkCaller(); !errors.Is(err, errs.ErrAuthOldRevision) {
-		t.Errorf("read sent before authentication was enabled: got error %v, want %v", err, errs.ErrAuthOldRevision)
-	}
-	must(t, s.AddUser("root", "", nil))
-	must(t, s.GrantRole("root", "root"))
-	must(t, s.Enable())
-	v := s.View()
-	r.who = v.For(&auth.Identity{Name: "root", Revision: v.Revision()})
-	must(t, r.checkCaller())
-	must(t, s.AddUser("ann", "", nil))
-	wantErr(t, "after a change", r.who.CheckStill(s), errs.ErrAuthOldRevision)
+// TestAuthIsEnabledWhileReading checks that a read that was admitted without a user sees nothing that was written
+// after authentication was enabled.
+func TestAuthIsEnabledWhileReading(t *testing.T) {
+	f := newRoundsFixture(t, func(c *Config) { withUsers(t, c) })
+	c := turningClient{told: newTold(), late: func() { enableAuth(t, f.Server) }}
+	_, err := start(f.Reads.Range, rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), c)
+	must(t, err)
+	wantErr(t, "the read", c.once(t).err, errs.ErrAuthOldRevision)
 }
 
 // TestRightsComeBack checks that after permissions are granted again, a member that has not applied the grant
@@ -423,14 +418,17 @@ func TestRightsComeBack(t *testing.T) {
 
 	get := rangeRequest(t, &pb.RangeRequest{Key: []byte("ann/1")})
 	async := toldAs(token)
-	_, ok, err := behind.RangeAsync(get, async)
-	must(t, err)
-	if !ok {
-		blocking := later(func() error { _, err := caller.Whole(behind.Range(withMeta("token", token), get)); return err })
+	_, err := start(behind.Reads.Range, get, async)
+	if errors.Is(err, caller.ErrWouldBlock) {
+		blocking := later(func() error {
+			_, err := caller.Whole(behind.Reads.Range(caller.Blocking(withMeta("token", token)), get))
+			return err
+		})
 		c.cutOff(behind.id, false)
 		must(t, result(c, "a read", blocking))
 		return
 	}
+	must(t, err)
 	c.cutOff(behind.id, false)
 	must(t, result(c, "an asynchronous read", async.got).err)
 }
@@ -458,24 +456,24 @@ func TestRejectedCallersCostNothing(t *testing.T) {
 		{"an unknown token", withMeta("token", "x.1"), errs.ErrInvalidAuthToken},
 		{"ann", withMeta("token", ann), errs.ErrPermissionDenied},
 	} {
-		_, err := caller.Whole(f.Put(row.ctx, put))
+		_, err := caller.Whole(f.Put(caller.Blocking(row.ctx), put))
 		wantErr(t, row.who+" puts", err, row.want)
-		_, err = caller.Whole(f.Txn(row.ctx, txn))
+		_, err = caller.Whole(f.Txn(caller.Blocking(row.ctx), txn))
 		wantErr(t, row.who+" runs a transaction", err, row.want)
-		_, err = caller.Whole(f.DeleteRange(row.ctx, &wire.DeleteRangeRequest{Raw: []byte("\x0a\x01b"), Key: []byte("b")}))
+		_, err = caller.Whole(f.DeleteRange(caller.Blocking(row.ctx), &wire.DeleteRangeRequest{Raw: []byte("\x0a\x01b"), Key: []byte("b")}))
 		wantErr(t, row.who+" deletes", err, row.want)
 		_, _, err = f.Users.AuthRequest(row.ctx, wire.KindAuthRoleAdd, &pb.AuthRoleAddRequest{Name: "r"})
 		wantErr(t, row.who+" adds a role", err, row.want)
 		c := newTold()
 		c.Client = caller.FromContext(row.ctx)
-		_, err = f.PutAsync(put, c)
+		_, err = start(f.Put, put, c)
 		wantErr(t, row.who+" begins a put", err, row.want)
 	}
 	if n := f.rep.Committed() - before; n != 0 {
 		t.Errorf("rejected callers wrote %d log entries, want 0", n)
 	}
 	if _, err := caller.Whole(
-		f.Put(withMeta("token", ann), putRequest(t, &pb.PutRequest{Key: []byte("ann/1")})),
+		f.Put(caller.Blocking(withMeta("token", ann)), putRequest(t, &pb.PutRequest{Key: []byte("ann/1")})),
 	); err != nil {
 		t.Errorf("ann's Put of her own key: got error %v, want nil", err)
 	}
@@ -543,7 +541,7 @@ func TestStrangersWriteLittle(t *testing.T) {
 		f.largest.now.Store(0)
 		var err error
 		if r, ok := row.m.(*pb.TxnRequest); ok {
-			_, err = caller.Whole(f.Txn(row.ctx, txnRequest(t, r)))
+			_, err = caller.Whole(f.Txn(caller.Blocking(row.ctx), txnRequest(t, r)))
 		} else {
 			_, err = f.Propose(row.ctx, row.kind, row.m)
 		}

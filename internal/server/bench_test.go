@@ -80,9 +80,9 @@ func benchServer(b *testing.B) *Server {
 		ElectionTimeout: time.Second,
 		QuotaBytes:      -1,
 		MaxRequestBytes: 1 << 20,
-		ResponseBudget:  1 << 20,
-		Checkpointing:   checkpointer.Policy{Entries: 100000, Bytes: 1 << 30, CatchUpEntries: 5000},
-		SlowApply:       time.Second,
+
+		Checkpointing: checkpointer.Policy{Entries: 100000, Bytes: 1 << 30, CatchUpEntries: 5000},
+		SlowApply:     time.Second,
 	})
 	rep, err := replica.New(replica.Config{
 		ID: ownID, Log: w, Machine: s.Applier, Snapshots: s.Applier, Transport: noTransport{},
@@ -140,7 +140,7 @@ func BenchmarkPutBlocking(b *testing.B) {
 						if n < 0 {
 							return
 						}
-						f, err := caller.Whole(s.Put(b.Context(), reqs[n%4096]))
+						f, err := caller.Whole(s.Put(caller.Blocking(b.Context()), reqs[n%4096]))
 						if err != nil {
 							b.Error(err)
 							return

@@ -27,15 +27,17 @@ import (
 	"keelson/internal/server/maintsvc"
 	"keelson/internal/server/membersvc"
 	"keelson/internal/server/opssvc"
+	"keelson/internal/server/readsvc"
 	"keelson/internal/server/slowlog"
 	"keelson/internal/server/space"
 	"keelson/internal/server/versionsvc"
 )
 
-// Parts holds the components of a member other than the request path. Other packages use the exported fields.
+// Parts holds the components of a member other than the write path. Other packages use the exported fields.
 // New sets the callers, Queues, Generation and Users fields; Bind sets the rest.
 type Parts struct {
-	reads       *readindex.Rounds      // combines linearizable reads
+	Reads       *readsvc.Service       // serves ranges and read-only transactions
+	rounds      *readindex.Rounds      // combines linearizable reads
 	leader      *leader.Tracker        // knows which member leads
 	callers     *caller.Resolver       // finds the user of a request
 	Queues      *admission.Controller  // orders requests under a backlog
@@ -73,8 +75,8 @@ func (s *Server) newGeneration() *generation.Manager {
 		ElectionTimeout: c.ElectionTimeout, Machine: c.Machine, Member: s, Peers: s.peers, Ready: s.ready,
 		Attributes: func() *membershippb.ClusterMemberAttrSetRequest { return s.Cluster.Attributes() },
 		Propose: func(ctx context.Context, body []byte) error {
-			out, err := s.propose(ctx, 0, wire.KindClusterMemberAttrSet, body)
-			out.drop()
+			out, err := s.propose(caller.Blocking(ctx), proposal{kind: wire.KindClusterMemberAttrSet, body: body})
+			out.resp.Release()
 			return err
 		},
 		Checkpoint: func(ctx context.Context) error { return s.checkpoints.Take(ctx, checkpointer.Keep) },
@@ -87,13 +89,13 @@ func (s *Server) newGeneration() *generation.Manager {
 func (s *Server) Bind(r *replica.Replica) {
 	s.rep = r
 	c := &s.cfg
-	s.reads = readindex.New(readindex.Config{
+	s.rounds = readindex.New(readindex.Config{
 		Ask: r.ReadIndex, NextID: s.ids.next, Applied: s.Applied, Slow: s.readIsSlow,
 		Leads: func() base.Term { return s.leader.Term() }, Now: c.Clock.Now,
 	})
 	s.leader = leader.New(leader.Config{
 		ID: c.MemberID, ElectionTimeout: c.ElectionTimeout, RequestTimeout: c.requestTimeout(),
-		Members: c.Machine.Members, Replica: r, Reads: s.reads, Peers: s.peers, Applied: s.Applied,
+		Members: c.Machine.Members, Replica: r, Reads: s.rounds, Peers: s.peers, Applied: s.Applied,
 		Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
 	s.compactor = compactor.New(compactor.Config{
@@ -143,7 +145,7 @@ func (s *Server) Bind(r *replica.Replica) {
 		RequestCheckpoint: s.checkpoints.Request,
 		SetDiverged:       r.SetDiverged,
 		Member:            s,
-		ReadError:         s.readError,
+		ReadError:         s.fault.check,
 		Clock:             c.Clock,
 		Life:              s.life,
 		Logger:            s.log,
@@ -176,6 +178,7 @@ func (s *Server) Bind(r *replica.Replica) {
 	s.slow = slowlog.New(slowlog.Config{
 		Limit: c.SlowApply, HideKeys: c.HideKeys, NextID: s.ids.next, Guard: c.Guard, Metrics: c.Metrics, Logger: s.log,
 	})
+	s.Reads = readsvc.New(s.readsConfig())
 	s.Maintenance = maintsvc.New(maintsvc.Config{
 		Version: c.Version, QuotaBytes: c.QuotaBytes,
 		Machine: c.Machine, Member: s, Replica: r, Leader: s.leader, Callers: s.callers, Header: s.pbHeader,
@@ -184,7 +187,8 @@ func (s *Server) Bind(r *replica.Replica) {
 	})
 	s.Operations = opssvc.New(opssvc.Config{
 		ID: c.MemberID, Name: c.Name, QuotaBytes: c.QuotaBytes,
-		KV: s.kv, Member: s, Queues: s.Queues, Callers: s.callers, Ready: s.ready, CatchUp: s.catchesUp,
+		ViewFor: c.Machine.ViewFor,
+		KV:      s.kv, Member: s, Queues: s.Queues, Callers: s.callers, Ready: s.ready, CatchUp: s.catchesUp,
 		Clock: c.Clock, Life: s.life, Guard: c.Guard,
 	})
 	s.Operations.RestoreTimes(c.Sections)
@@ -214,10 +218,10 @@ func (s *Server) versionsConfig() versionsvc.Config {
 // catchesUp waits until the member has applied everything that is committed, and reports whether it has. Unlike
 // Linearize, it does not count or log a failure, because no client is waiting.
 func (s *Server) catchesUp() bool {
-	if s.linearNow() {
+	if s.isCurrent() {
 		return true
 	}
-	r := s.reads.Join()
+	r := s.rounds.Join()
 	select {
 	case <-r.Done():
 		return r.Err() == nil
@@ -253,7 +257,7 @@ func (s *Server) Start() {
 	s.life.Go("compact hash check", s.HashCheck.RunCompactions)
 	s.life.Go("digests", s.HashCheck.RunDigests)
 	s.life.Go("reader", func() { s.repeatReads(s.cfg.Clock) })
-	s.life.Go("reads", s.readLoop)
+	s.life.Go("reads", s.Reads.Run)
 	s.life.Go("sweeper", s.sweepLoop)
 	s.life.Go("timeline", s.Operations.RunTimeline)
 }

@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
@@ -32,7 +33,7 @@ type turningContext struct {
 }
 
 func (c turningContext) Value(key any) any {
-	if fmt.Sprintf("%T", key) != "caller.rootKey" {
+	if fmt.Sprintf("%T", key) == "metadata.mdIncomingKey" {
 		c.turn()
 	}
 	return c.Context.Value(key)
@@ -56,7 +57,7 @@ func (c turningClient) Keep(raw []byte) {
 // TestRightsChangeMeanwhile revokes a client's permissions after its request was accepted, on every path.
 // The request must not change anything or return later writes.
 func TestRightsChangeMeanwhile(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
+	f := newRoundsFixture(t, func(c *Config) { withUsers(t, c) })
 	enableAuth(t, f.Server)
 	root := caller.AsRoot(context.Background())
 	ask := func(kind wire.Kind, m proto.Message) {
@@ -66,18 +67,15 @@ func TestRightsChangeMeanwhile(t *testing.T) {
 	}
 	write := func(value string) {
 		t.Helper()
-		_, err := caller.Whole(f.Put(root, putRequest(t, &pb.PutRequest{Key: []byte("ann/1"), Value: []byte(value)})))
+		_, err := caller.Whole(f.Put(caller.Blocking(root), putRequest(t, &pb.PutRequest{Key: []byte("ann/1"), Value: []byte(value)})))
 		must(t, err)
 	}
 	key := []byte("ann/1")
 	get := rangeRequest(t, &pb.RangeRequest{Key: key})
 	serializable := rangeRequest(t, &pb.RangeRequest{Key: key, Serializable: true})
-	getTxn := txnRequest(
-		t,
-		&pb.TxnRequest{
-			Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}},
-		},
-	)
+	sorted := rangeRequest(t, &pb.RangeRequest{Key: key, SortTarget: pb.RangeRequest_MOD})
+	getTxn := txnRequest(t, txnOf(rangeOp(&pb.RangeRequest{Key: key, Serializable: true})))
+	listTxn := txnRequest(t, txnOf(rangeOp(&pb.RangeRequest{Key: key, RangeEnd: []byte("ann/2")})))
 	put := putRequest(t, &pb.PutRequest{Key: key, Value: []byte("ann's")})
 	putTxn := txnRequest(
 		t,
@@ -93,62 +91,77 @@ func TestRightsChangeMeanwhile(t *testing.T) {
 		return c.once(t).err
 	}
 	one := func(_ any, err error) error { return err }
+	sendNothing := func(s caller.RangeSource) error {
+		s.Close()
+		return errors.New("a message was sent")
+	}
 	for _, way := range []struct {
 		name string
 		late bool // the permissions are revoked after the request was accepted, not before
 		call func(c turningClient, ctx context.Context) error
 	}{
-		{
-			"range at once",
-			false,
-			func(c turningClient, _ context.Context) error { _, _, _, err := f.ReadNow(get, c, nil); return err },
-		},
-		{"serializable range at once", false, func(c turningClient, _ context.Context) error {
-			_, _, _, err := f.ReadNow(serializable, c, nil)
-			return err
+		{"range at once", false, func(c turningClient, _ context.Context) error {
+			return one(start(f.Reads.Range, serializable, c))
 		}},
-		{
-			"txn at once",
-			false,
-			func(c turningClient, _ context.Context) error { _, _, err := f.TxnNow(getTxn, c, nil); return err },
-		},
-		{"async range", true, func(c turningClient, _ context.Context) error {
-			_, _, err := f.RangeAsync(get, c)
-			return submit(c, err)
+		{"pending range", true, func(c turningClient, _ context.Context) error {
+			return submit(c, one(start(f.Reads.Range, get, c)))
 		}},
-		{"range", false, func(_ turningClient, ctx context.Context) error { return one(caller.Whole(f.Range(ctx, get))) }},
+		{"blocking range", false, func(_ turningClient, ctx context.Context) error {
+			return one(f.Reads.Range(caller.Blocking(ctx), get))
+		}},
+		{"range from a source", false, func(_ turningClient, ctx context.Context) error {
+			c := caller.Blocking(ctx)
+			c.Large = true
+			return one(f.Reads.Range(c, get))
+		}},
 		{"range stream", false, func(_ turningClient, ctx context.Context) error {
-			return f.RangeStream(ctx, get, func(s RangeSource) error { s.Close(); return nil })
+			return f.Reads.RangeStream(ctx, get, sendNothing)
 		}},
-		{
-			"read-only txn",
-			false,
-			func(_ turningClient, ctx context.Context) error { return one(caller.Whole(f.Txn(ctx, getTxn))) },
-		},
+		{"sorted range stream", false, func(_ turningClient, ctx context.Context) error {
+			return f.Reads.RangeStream(ctx, sorted, sendNothing)
+		}},
+		{"read-only txn at once", false, func(c turningClient, _ context.Context) error {
+			return one(start(f.Txn, getTxn, c))
+		}},
+		{"blocking read-only txn", false, func(_ turningClient, ctx context.Context) error {
+			return one(f.Txn(caller.Blocking(ctx), getTxn))
+		}},
+		{"read-only txn from a source", false, func(_ turningClient, ctx context.Context) error {
+			return one(f.Txn(caller.Blocking(ctx), listTxn))
+		}},
+		{"history", false, func(_ turningClient, ctx context.Context) error {
+			return one(f.Operations.History(ctx, &keelsonv1.HistoryRequest{Key: key}))
+		}},
 		{"keys of a lease", false, func(_ turningClient, ctx context.Context) error {
 			return one(f.Leases.LeaseTimeToLive(ctx, &wire.LeaseTimeToLiveRequest{ID: 7, Keys: true}))
 		}},
-		{"async put", true, func(c turningClient, _ context.Context) error { return submit(c, one(f.PutAsync(put, c))) }},
+		{"async put", true, func(c turningClient, _ context.Context) error { return submit(c, one(start(f.Put, put, c))) }},
 		{
 			"async delete",
 			true,
-			func(c turningClient, _ context.Context) error { return submit(c, one(f.DeleteRangeAsync(del, c))) },
+			func(c turningClient, _ context.Context) error { return submit(c, one(start(f.DeleteRange, del, c))) },
 		},
 		{"async txn", true, func(c turningClient, _ context.Context) error {
-			_, _, err := f.TxnAsync(putTxn, c)
+			_, err := start(f.Txn, putTxn, c)
 			return submit(c, err)
 		}},
-		{"put", false, func(_ turningClient, ctx context.Context) error { return one(caller.Whole(f.Put(ctx, put))) }},
+		{"put", false, func(_ turningClient, ctx context.Context) error {
+			return one(caller.Whole(f.Put(caller.Blocking(ctx), put)))
+		}},
 		{
 			"delete",
 			false,
-			func(_ turningClient, ctx context.Context) error { return one(caller.Whole(f.DeleteRange(ctx, del))) },
+			func(_ turningClient, ctx context.Context) error {
+				return one(caller.Whole(f.DeleteRange(caller.Blocking(ctx), del)))
+			},
 		},
-		{"txn", false, func(_ turningClient, ctx context.Context) error { return one(caller.Whole(f.Txn(ctx, putTxn))) }},
+		{"txn", false, func(_ turningClient, ctx context.Context) error {
+			return one(caller.Whole(f.Txn(caller.Blocking(ctx), putTxn)))
+		}},
 	} {
 		t.Run(way.name, func(t *testing.T) {
 			write("old")
-			_, err := f.Leases.LeaseGrant(root, &wire.LeaseGrantRequest{ID: 7, TTL: 600})
+			_, err := f.leaseGrant(root, &wire.LeaseGrantRequest{ID: 7, TTL: 600})
 			must(t, err)
 			token := login(t, f.Server, "ann", "a")
 			turn := sync.OnceFunc(func() {
@@ -165,12 +178,12 @@ func TestRightsChangeMeanwhile(t *testing.T) {
 				c.early = turn
 			}
 			wantErr(t, "the response", way.call(c, turningContext{withMeta("token", token), turn}), errs.ErrAuthOldRevision)
-			now, err := caller.Whole(f.Range(root, get))
+			now, err := caller.Whole(f.Reads.Range(caller.Blocking(root), get))
 			must(t, err)
 			if !strings.Contains(string(now.Bytes()), "secret") {
 				t.Error("the client changed what it had no right to")
 			}
-			_, err = f.Leases.LeaseRevoke(root, &wire.LeaseRevokeRequest{ID: 7})
+			_, err = f.leaseRevoke(root, &wire.LeaseRevokeRequest{ID: 7})
 			must(t, err)
 			ask(wire.KindAuthRoleGrantPermission, &pb.AuthRoleGrantPermissionRequest{Name: "own",
 				Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte("ann/"), RangeEnd: []byte("ann0")}})
@@ -216,7 +229,7 @@ func TestLoginChangesMeanwhile(t *testing.T) {
 			r, err := f.Users.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: "ann", Password: "a"})
 			wantErr(t, "the login", err, c.want)
 			if err == nil { // and the token has the current permissions
-				_, err := caller.Whole(f.Range(withMeta("token", r.Token), rangeRequest(t, &pb.RangeRequest{Key: []byte("ann/1")})))
+				_, err := caller.Whole(f.Reads.Range(caller.Blocking(withMeta("token", r.Token)), rangeRequest(t, &pb.RangeRequest{Key: []byte("ann/1")})))
 				wantErr(t, "a read", err, errs.ErrPermissionDenied)
 			}
 		})
@@ -329,7 +342,7 @@ func TestAppliedIsVisible(t *testing.T) {
 		defer wrote.Store(true)
 		put := putRequest(t, &pb.PutRequest{Key: []byte("k")})
 		for range 20_000 {
-			fr, err := caller.Whole(f.Put(context.Background(), put))
+			fr, err := caller.Whole(f.Put(caller.Blocking(context.Background()), put))
 			if err != nil {
 				return err
 			}

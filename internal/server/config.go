@@ -19,6 +19,7 @@ import (
 	"keelson/internal/server/health"
 	"keelson/internal/server/leasesvc"
 	"keelson/internal/server/maintsvc"
+	"keelson/internal/server/readsvc"
 	"keelson/internal/server/slowlog"
 	"keelson/internal/server/space"
 	"keelson/internal/state"
@@ -87,7 +88,6 @@ type Config struct {
 	ElectionTimeout time.Duration
 	QuotaBytes      int64 // negative means no quota
 	MaxRequestBytes int
-	ResponseBudget  int64
 	Checkpointing   checkpointer.Policy
 	SlowApply       time.Duration
 	HideKeys        bool // omit keys from log lines about requests
@@ -121,11 +121,8 @@ type Metrics interface {
 	ProposalPending(delta int)
 	ProposalFailed()
 	ReadIndexSlow()
-	ReadIndexFailed()
-	Request(kind string, took time.Duration, ok bool)
+	readsvc.Metrics
 	slowlog.Metrics
-	RangeServed(took time.Duration, ok bool)
-	Operation(puts, deletes, txns, ranges int, putBytes int64)
 	LeaderChanged()
 	compactor.Metrics
 	checkpointer.Metrics

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -37,7 +36,7 @@ func (f *fixture) fill(keys, size int) {
 
 // TestDeferredResponses checks that the response to a write is the same on all paths, whatever its size.
 func TestDeferredResponses(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { c.ResponseBudget = 64 << 20 })
+	f := newFixture(t, true, nil)
 	for _, size := range []int{10, 30 << 10} {
 		f.fill(20, size)
 		ops := []*pb.RequestOp{putOp("k"), getAll(), getAll(), getAll()}
@@ -57,14 +56,13 @@ func TestDeferredResponses(t *testing.T) {
 			}
 		}
 		r := txnRequest(t, &pb.TxnRequest{Success: ops})
-		fr, err := caller.Whole(f.Txn(t.Context(), r))
+		fr, err := caller.Whole(f.Txn(caller.Blocking(t.Context()), r))
 		must(t, err)
 		check("blocking", fr.Bytes(), nil)
 		fr.Free()
 		c := newTold()
-		if _, ok, err := f.TxnAsync(r, c); !ok || err != nil {
-			t.Fatalf("TxnAsync = %v, %v; want true, nil", ok, err)
-		}
+		_, err = start(f.Txn, r, c)
+		must(t, err)
 		f.Submit()
 		got := c.once(t)
 		check("async", got.msg, got.err)
@@ -75,7 +73,7 @@ func TestDeferredResponses(t *testing.T) {
 		var d wire.DeleteRangeRequest
 		must(t, d.UnmarshalWire(b))
 		c = newTold()
-		_, err = f.DeleteRangeAsync(&d, c)
+		_, err = start(f.DeleteRange, &d, c)
 		must(t, err)
 		f.Submit()
 		got = c.once(t)
@@ -94,11 +92,11 @@ func TestManyLargeResponses(t *testing.T) {
 	f := newFixture(t, true, nil)
 	const size, puts = 900 << 10, 32
 	f.fill(1, size)
-	var all []sourced
+	var all []*told
 	again := putRequest(t, &pb.PutRequest{Key: []byte("k000"), IgnoreValue: true, PrevKv: true})
 	for range puts {
-		c := sourced{newTold(), make(chan int, 1)}
-		_, err := f.PutAsync(again, c)
+		c := newTold()
+		_, err := start(f.Put, again, c)
 		must(t, err)
 		all = append(all, c)
 	}
@@ -113,7 +111,7 @@ func TestManyLargeResponses(t *testing.T) {
 			t.Fatalf("put %d: previous revision = %d, want %d with a value of %d bytes and a later header",
 				i, p.PrevKv.GetModRevision(), i+2, size)
 		}
-		if len(c.size) == 0 {
+		if !got.streamed {
 			built++
 		}
 	}
@@ -179,37 +177,45 @@ func TestTooLargeResponse(t *testing.T) {
 	}
 	before := f.revision()
 	write, read := txnRequest(t, &pb.TxnRequest{Success: ops}), txnRequest(t, &pb.TxnRequest{Success: ops[1:]})
-	_, err := caller.Whole(f.Txn(t.Context(), write))
+	_, err := caller.Whole(f.Txn(caller.Blocking(t.Context()), write))
 	rejected("a write", err)
 	c := newTold()
-	_, _, err = f.TxnAsync(write, c)
+	_, err = start(f.Txn, write, c)
 	must(t, err)
 	f.Submit()
 	rejected("an asynchronous write", c.once(t).err)
 	if f.revision() != before+2 {
 		t.Error("the writes did not take effect")
 	}
-	_, err = caller.Whole(f.Txn(t.Context(), read))
+	_, err = caller.Whole(f.Txn(caller.Blocking(t.Context()), read))
 	rejected("a read", err)
-	_, _, err = f.Txn(t.Context(), read)
+	_, err = f.Txn(caller.Blocking(t.Context()), read)
 	rejected("a read from a source", err)
 }
 
 // TestDeferredResponseAbandoned checks that if the client cancels, its response is no longer computed.
 func TestDeferredResponseAbandoned(t *testing.T) {
 	w := newWaiters(nil)
-	for _, giveUp := range []func(){func() { w.take(7) }, func() { w.takeAsync(time.Now().Add(time.Hour)) }} {
+	for _, giveUp := range []func(){func() { w.take(7) }, func() { w.takePending(func(*waiter) bool { return true }) }} {
 		w.put(&waiter{id: 7, to: newTold()})
-		canceled := false
-		if _, ok := w.setCancel(7, func() { canceled = true }); !ok {
-			t.Fatal("setCancel found no waiting request")
+		ctx, _, ok := w.beginRead(7)
+		if !ok {
+			t.Fatal("beginRead found no waiting request")
 		}
 		giveUp()
-		if _, ok := w.setCancel(7, nil); !canceled || ok {
+		if _, _, ok := w.beginRead(7); ctx.Err() == nil || ok {
 			t.Error("the response is still being read")
 		}
 	}
 }
+
+// countedSource counts how often it is closed.
+type countedSource struct {
+	caller.RangeSource
+	closed int
+}
+
+func (s *countedSource) Close() { s.closed++ }
 
 // TestDeferredResponseTooLate checks that a response that is computed while the client cancels releases its
 // files.
@@ -219,10 +225,10 @@ func TestDeferredResponseTooLate(t *testing.T) {
 		"made, then given up": func(wt *waiter, respond func()) { respond(); w.giveUp(wt) },
 		"given up, then made": func(wt *waiter, respond func()) { w.giveUp(wt); respond() },
 	} {
-		closed := 0
-		inOrder(w.add(7), func() { w.deliver(7, outcome{src: &rangeSource{release: func() { closed++ }}}) })
-		if closed != 1 {
-			t.Errorf("%s: the source was closed %d times, want once", name, closed)
+		src := &countedSource{}
+		inOrder(w.add(7), func() { w.deliver(7, outcome{resp: caller.Response{Source: src}}) })
+		if src.closed != 1 {
+			t.Errorf("%s: the source was closed %d times, want once", name, src.closed)
 		}
 	}
 }

@@ -164,7 +164,7 @@ func buildFixture(t *testing.T, p plan) *fixture {
 		NewGenerationID: func() base.GenerationID { return base.GenerationID(p.id) },
 		Machine:         m, Log: log, WAL: w, Hub: hub, FS: disk, SnapDir: "m/snap",
 		Clock: clk, Logger: zap.NewNop(), Metrics: quiet{}, Version: "3.7.1", StorageVersion: "3.7.0",
-		ElectionTimeout: time.Second, QuotaBytes: -1, MaxRequestBytes: 1 << 20, ResponseBudget: 1 << 20,
+		ElectionTimeout: time.Second, QuotaBytes: -1, MaxRequestBytes: 1 << 20,
 		Checkpointing: checkpointer.Policy{Entries: 1000, Bytes: 1 << 30, CatchUpEntries: 10}, SlowApply: time.Second,
 		Admission: admission.Config{Fair: true, MaxQueueTime: 5 * time.Second},
 	}
@@ -237,7 +237,7 @@ func putRequest(t testing.TB, p *pb.PutRequest) *wire.PutRequest {
 }
 
 func (f *fixture) put(p *pb.PutRequest) error {
-	fr, err := caller.Whole(f.Put(f.t.Context(), putRequest(f.t, p)))
+	fr, err := caller.Whole(f.Put(caller.Blocking(f.t.Context()), putRequest(f.t, p)))
 	if err == nil {
 		fr.Free()
 	}

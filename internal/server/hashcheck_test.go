@@ -118,24 +118,24 @@ func (c *testCluster) mustReject(nd *node) {
 	stopped := map[string]func() error{
 		"put": func() error { return nd.put(&pb.PutRequest{Key: key}) },
 		"delete": func() error {
-			return free(caller.Whole(nd.write(ctx, wire.KindDeleteRange, encoded(c.t, &pb.DeleteRangeRequest{Key: key}))))
+			return free(caller.Whole(nd.write(caller.Blocking(ctx), wire.KindDeleteRange, encoded(c.t, &pb.DeleteRangeRequest{Key: key}))))
 		},
 		"compact": func() error {
-			return free(caller.Whole(nd.write(ctx, wire.KindCompaction, encoded(c.t, &pb.CompactionRequest{Revision: 2}))))
+			return free(caller.Whole(nd.write(caller.Blocking(ctx), wire.KindCompaction, encoded(c.t, &pb.CompactionRequest{Revision: 2}))))
 		},
 		"txn": func() error {
-			return free(caller.Whole(nd.write(ctx, wire.KindTxn, encoded(c.t, &pb.TxnRequest{Success: []*pb.RequestOp{
+			return free(caller.Whole(nd.write(caller.Blocking(ctx), wire.KindTxn, encoded(c.t, &pb.TxnRequest{Success: []*pb.RequestOp{
 				{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}}}))))
 		},
 		"range through the log": func() error {
-			return free(caller.Whole(nd.write(ctx, wire.KindRange, encoded(c.t, &pb.RangeRequest{Key: key}))))
+			return free(caller.Whole(nd.write(caller.Blocking(ctx), wire.KindRange, encoded(c.t, &pb.RangeRequest{Key: key}))))
 		},
 		"grant": func() error {
-			_, err := nd.Leases.LeaseGrant(ctx, &wire.LeaseGrantRequest{TTL: 10})
+			_, err := nd.leaseGrant(ctx, &wire.LeaseGrantRequest{TTL: 10})
 			return err
 		},
 		"revoke": func() error {
-			_, err := nd.Leases.LeaseRevoke(ctx, &wire.LeaseRevokeRequest{ID: 1})
+			_, err := nd.leaseRevoke(ctx, &wire.LeaseRevokeRequest{ID: 1})
 			return err
 		},
 	}
@@ -145,7 +145,9 @@ func (c *testCluster) mustReject(nd *node) {
 		}
 	}
 	allowed := map[string]func() error{
-		"range": func() error { return free(caller.Whole(nd.Range(ctx, &wire.RangeRequest{Key: key}))) },
+		"range": func() error {
+			return free(caller.Whole(nd.Reads.Range(caller.Blocking(ctx), &wire.RangeRequest{Key: key})))
+		},
 		"alarms": func() error {
 			_, err := nd.Maintenance.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
 			return err

@@ -123,6 +123,6 @@ func (a *Applier) notifyInstalled(r *catchup.Received) {
 	if c := s.kv.CompactRevision(); c != mvcc.NeverCompacted {
 		s.cfg.Hub.Compacted(c)
 	}
-	s.reads.AppliedTo(r.Index)
+	s.rounds.AppliedTo(r.Index)
 	s.Cluster.Installed()
 }

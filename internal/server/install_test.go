@@ -187,9 +187,8 @@ func TestInstall(t *testing.T) {
 	for range 4 {
 		wg.Go(func() {
 			for last := int64(0); !stop.Load(); {
-				f, err := caller.Whole(
-					g.behind.Range(context.Background(), &wire.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true}),
-				)
+				all := &wire.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true}
+				f, err := caller.Whole(g.behind.Reads.Range(caller.Blocking(context.Background()), all))
 				if err != nil {
 					t.Errorf("a read failed: %v", err)
 					return
@@ -316,7 +315,7 @@ func TestInstallEndsWaits(t *testing.T) {
 	g.cutOff(g.behind.id, true)
 	g.forget()
 	old, index := g.behind.Log(), g.l.Applied()
-	waits := g.behind.reads.Until(index)
+	waits := g.behind.rounds.Until(index)
 	g.cutOff(g.behind.id, false)
 	g.until("a state to be installed", func() bool { return g.behind.Applied() >= index })
 	must(t, g.behind.OnApply(t.Context(), func() {})) // until it is installed completely

@@ -21,7 +21,7 @@ import (
 func (c *testCluster) grant(nd *node, id base.LeaseID, ttl int64) {
 	c.t.Helper()
 	must(c.t, c.run("a grant", func() error {
-		_, err := nd.Leases.LeaseGrant(context.Background(), &wire.LeaseGrantRequest{ID: id, TTL: ttl})
+		_, err := nd.leaseGrant(context.Background(), &wire.LeaseGrantRequest{ID: id, TTL: ttl})
 		return err
 	}))
 }
@@ -211,7 +211,7 @@ func TestPausedLeaderAsksAgain(t *testing.T) {
 	if _, err := c.renew(l, 7); err != nil {
 		t.Fatal(err)
 	}
-	if !l.reads.Confirmed(l.leader.Term(), l.clock.Now().Add(-l.cfg.ElectionTimeout)) {
+	if !l.rounds.Confirmed(l.leader.Term(), l.clock.Now().Add(-l.cfg.ElectionTimeout)) {
 		t.Fatal("Confirmed = false right after a renewal, want true")
 	}
 	must(t, l.leader.Confirm(t.Context())) // returns immediately, thanks to the last round
@@ -404,7 +404,7 @@ func TestStopBetweenQuestions(t *testing.T) {
 	f := newFixture(t, true, nil)
 	cfg := leader.Config{
 		ID: ownID, ElectionTimeout: time.Second, RequestTimeout: f.cfg.requestTimeout(),
-		Members: f.cfg.Machine.Members, Replica: f.rep, Reads: f.reads, Peers: f.peers, Applied: f.Applied,
+		Members: f.cfg.Machine.Members, Replica: f.rep, Reads: f.rounds, Peers: f.peers, Applied: f.Applied,
 		Clock: f.clock, Logger: f.log,
 	}
 	for range 100 {

@@ -17,7 +17,7 @@ func TestAsyncLeases(t *testing.T) {
 	f := newFixture(t, true, nil)
 	grant := func(r wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 		c := newTold()
-		_, err := f.LeaseGrantAsync(&r, c)
+		_, err := start(f.LeaseGrant, &r, c)
 		must(t, err)
 		f.Submit()
 		got := c.once(t)
@@ -27,7 +27,7 @@ func TestAsyncLeases(t *testing.T) {
 	}
 	revoke := func(r wire.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
 		c := newTold()
-		_, err := f.LeaseRevokeAsync(&r, c)
+		_, err := start(f.LeaseRevoke, &r, c)
 		must(t, err)
 		f.Submit()
 		got := c.once(t)

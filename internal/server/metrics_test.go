@@ -102,7 +102,7 @@ func TestOperationsAreCounted(t *testing.T) {
 		if step.txn == nil {
 			must(t, f.put(&pb.PutRequest{Key: []byte("a"), Value: []byte("12345")}))
 		} else {
-			fr, err := caller.Whole(f.write(t.Context(), wire.KindTxn, encoded(t, step.txn)))
+			fr, err := caller.Whole(f.write(caller.Blocking(t.Context()), wire.KindTxn, encoded(t, step.txn)))
 			must(t, err)
 			fr.Free()
 		}
@@ -135,7 +135,7 @@ func TestPiecesOfStreamsAreCounted(t *testing.T) {
 	for _, step := range []struct{ limit, want int32 }{{0, 2}, {firstChunkKeys + 1, 3}, {1, 2}} {
 		ranges, served := y.ranges.Load(), y.served.Load()
 		r := &wire.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Limit: int64(step.limit)}
-		must(t, f.RangeStream(t.Context(), r, func(m RangeSource) error { m.Close(); return nil }))
+		must(t, f.Reads.RangeStream(t.Context(), r, func(m caller.RangeSource) error { m.Close(); return nil }))
 		if n, m := y.ranges.Load()-ranges, y.served.Load()-served; n != step.want || m != step.want {
 			t.Errorf("limit %d: %d ranges, %d served, want %d", step.limit, n, m, step.want)
 		}
@@ -182,7 +182,7 @@ func TestReadsOfProbesAreCounted(t *testing.T) {
 			y.requests.Load(), y.served.Load(), y.ranges.Load()-before)
 	}
 	if _, err := caller.Whole(
-		f.Range(t.Context(), &wire.RangeRequest{Key: []byte("k"), Revision: 99}),
+		f.Reads.Range(caller.Blocking(t.Context()), &wire.RangeRequest{Key: []byte("k"), Revision: 99}),
 	); !errors.Is(
 		err,
 		errs.ErrFutureRev,
@@ -221,7 +221,7 @@ func TestCountedBeforeResponse(t *testing.T) {
 	f = newFixture(t, true, func(cfg *Config) {
 		cfg.Metrics = onPut{counted: func() { visible <- len(c.got) > 0 || f.revision() > 1 }}
 	})
-	_, err := f.PutAsync(putRequest(t, &pb.PutRequest{Key: []byte("k")}), c)
+	_, err := start(f.Put, putRequest(t, &pb.PutRequest{Key: []byte("k")}), c)
 	must(t, err)
 	f.Submit()
 	if await(t, visible, "the count") {

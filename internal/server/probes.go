@@ -16,9 +16,9 @@ func (s *Server) Alarms() []alarm.Alarm { return s.cfg.Machine.Alarms.List(alarm
 // Read reads one key as a client would, for health checks. It counts as a request.
 func (s *Server) Read(ctx context.Context, linearizable bool) error {
 	r := &wire.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Limit: 1, KeysOnly: true, Serializable: !linearizable}
-	_, src, err := s.Range(caller.AsRoot(ctx), r)
-	if err == nil {
-		src.Close()
-	}
+	c := caller.Blocking(caller.AsRoot(ctx))
+	c.Counted = true // the operator's limits do not apply to health checks
+	resp, err := s.Reads.Range(c, r)
+	resp.Release()
 	return err
 }

@@ -2,32 +2,34 @@ package server
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"math"
 	"math/rand/v2"
-	"net"
 	"runtime"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/peer"
 
-	"keelson/internal/base/errs"
+	"google.golang.org/protobuf/proto"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
+	"keelson/internal/consensus/replica"
 	"keelson/internal/server/caller"
-	"keelson/internal/storage/revlog"
+	"keelson/internal/server/readsvc"
 )
 
-// whole reads the result of RangeFrom in pieces of a given size.
+// whole reads the response to a range. It reads a source in pieces of a given size.
 func (f *fixture) whole(r *wire.RangeRequest, piece int) (resp []byte, pieces bool) {
 	f.t.Helper()
-	fr, src, err := f.Range(f.t.Context(), r)
+	c := caller.Blocking(f.t.Context())
+	c.Large = true
+	got, err := f.Reads.Range(c, r)
 	must(f.t, err)
+	src := got.Source
 	if src == nil {
-		defer fr.Free()
-		return bytes.Clone(fr.Bytes()), false
+		defer got.Release()
+		return bytes.Clone(got.Encoded()), false
 	}
 	defer src.Close()
 	resp = make([]byte, src.Size())
@@ -45,7 +47,7 @@ func (f *fixture) whole(r *wire.RangeRequest, piece int) (resp []byte, pieces bo
 // TestRangeFrom checks that large responses are read in pieces, and that the pieces add up to the same bytes as a
 // response that is built all at once.
 func TestRangeFrom(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { c.ResponseBudget = 64 << 20 })
+	f := newFixture(t, true, nil)
 	rng := rand.New(rand.NewPCG(3, 4))
 	const keys = 120
 	for i := range keys * 3 / 2 {
@@ -70,7 +72,7 @@ func TestRangeFrom(t *testing.T) {
 			p.MinModRevision = rng.Int64N(keys)
 		}
 		r := rangeRequest(t, p)
-		want, err := caller.Whole(f.Range(t.Context(), r))
+		want, err := caller.Whole(f.Reads.Range(caller.Blocking(t.Context()), r))
 		must(t, err)
 		got, pieces := f.whole(r, 1+rng.IntN(300<<10))
 		if !bytes.Equal(got, want.Bytes()) {
@@ -88,21 +90,10 @@ func TestRangeFrom(t *testing.T) {
 	}
 }
 
-// sourced is a Completion that records how it got its response.
-type sourced struct {
-	*told
-	size chan int // receives the size of the source
-}
-
-func (c sourced) RespondFrom(src RangeSource) {
-	c.size <- src.Size()
-	c.told.RespondFrom(src)
-}
-
 // TestFewLargeValues checks that a few large values are neither read by the connection's reader nor built
 // into a response in memory.
 func TestFewLargeValues(t *testing.T) {
-	f := newFixture(t, true, nil)
+	f := newRoundsFixture(t, nil)
 	f.fill(3, sourceBytes/2)
 	must(t, f.put(&pb.PutRequest{Key: []byte("large"), Value: make([]byte, sourceBytes)}))
 	for name, p := range map[string]*pb.RangeRequest{
@@ -110,55 +101,95 @@ func TestFewLargeValues(t *testing.T) {
 		"one":   {Key: []byte("large")},
 	} {
 		r := rangeRequest(t, p)
-		if msg, large, ok, err := f.ReadNow(r, nil, nil); ok || err != nil || large != nil || len(msg) > 0 {
-			t.Errorf("%s: ReadNow = %v, %v; want false, nil and no response", name, ok, err)
-		}
-		want, err := caller.Whole(f.Range(t.Context(), r))
+		serializable := proto.CloneOf(p)
+		serializable.Serializable = true
+		_, err := start(f.Reads.Range, rangeRequest(t, serializable), newTold())
+		wantErr(t, name+", serializable", err, caller.ErrWouldBlock)
+		want, err := caller.Whole(f.Reads.Range(caller.Blocking(t.Context()), r))
 		must(t, err)
-		c := sourced{newTold(), make(chan int, 1)}
-		if _, ok, err := f.RangeAsync(r, c); !ok || err != nil {
-			t.Fatalf("%s: RangeAsync = %v, %v; want true, nil", name, ok, err)
+		c := newTold()
+		_, err = start(f.Reads.Range, r, c)
+		must(t, err)
+		got := c.once(t)
+		if got.err != nil || !bytes.Equal(got.msg, want.Bytes()) {
+			t.Errorf("%s: the response differs from the blocking call's (error: %v)", name, got.err)
 		}
-		if got := c.once(t); got.err != nil || !bytes.Equal(got.msg, want.Bytes()) {
-			t.Errorf("%s: the response differs from Range's (error: %v)", name, got.err)
-		}
-		if len(c.size) == 0 {
+		if !got.streamed {
 			t.Errorf("%s: the response was built in memory", name)
 		}
 		want.Free()
 	}
 }
 
-// TestReadLoopMakesLittle checks that the read loop serves reads itself only until its budget is used up, and
-// streams the rest.
-func TestReadLoopMakesLittle(t *testing.T) {
-	f := newFixture(t, true, nil)
-	must(t, f.put(&pb.PutRequest{Key: []byte("large"), Value: make([]byte, sourceBytes/2)}))
-	must(t, f.put(&pb.PutRequest{Key: []byte("small"), Value: make([]byte, smallMessage/2)}))
-	budget := sourceBytes * 3 / 4
-	for i, row := range []struct {
-		key   string
-		built bool
-	}{{"large", true}, {"large", false}, {"small", true}} {
-		c := sourced{newTold(), make(chan int, 1)}
-		w := &waiter{to: c, kind: wire.KindRange, read: &read{req: *rangeRequest(t, &pb.RangeRequest{Key: []byte(row.key)})}}
-		var out flushers
-		f.readFor(w, nil, nil, &budget, &out)
-		out.flush()
-		if got := c.once(t); got.err != nil || len(got.msg) < smallMessage/2 {
-			t.Errorf("row %d, key %s: got %d bytes, %v; want at least %d bytes",
-				i, row.key, len(got.msg), got.err, smallMessage/2)
+// newRoundsFixture starts a single member whose linearizable reads wait for read-index rounds, as in a cluster.
+func newRoundsFixture(t *testing.T, adjust func(*Config)) *fixture {
+	t.Helper()
+	peers := []replica.Peer{{ID: ownID, Context: []byte(`{"id":4660,"peerURLs":["http://a"],"name":"m"}`)}}
+	f := buildFixture(t, plan{id: ownID, bootstrap: peers, transport: noTransport{}, adjust: adjust})
+	cfg := f.readsConfig()
+	cfg.IsCurrent = func() bool { return false }
+	f.Reads = readsvc.New(cfg)
+	f.start()
+	await(t, f.Ready(), "the server to be ready")
+	f.awaitVersion()
+	return f
+}
+
+// stalling is a client that holds up the goroutine that responds to it.
+type stalling struct {
+	*told
+	resume chan struct{}
+}
+
+func (c stalling) Respond(r caller.Response, err error) {
+	c.told.Respond(r, err)
+	<-c.resume
+}
+
+// TestPendingReadsBuildLittle checks that of the reads whose rounds end together, only the first 4 MiB are built in
+// memory, apart from small responses.
+func TestPendingReadsBuildLittle(t *testing.T) {
+	f := newRoundsFixture(t, nil)
+	const size, reads = 100 << 10, 60
+	must(t, f.put(&pb.PutRequest{Key: []byte("large"), Value: make([]byte, size)}))
+	must(t, f.put(&pb.PutRequest{Key: []byte("small"), Value: make([]byte, caller.SmallResponse/2)}))
+	get := func(key string, c client) {
+		_, err := start(f.Reads.Range, rangeRequest(t, &pb.RangeRequest{Key: []byte(key)}), c)
+		must(t, err)
+	}
+	first := stalling{newTold(), make(chan struct{})}
+	get("small", first)
+	first.once(t)
+	var large []*told
+	for range reads {
+		c := newTold()
+		large = append(large, c)
+		get("large", c)
+	}
+	small := newTold()
+	get("small", small)
+	must(t, f.Linearize(t.Context())) // all their rounds have ended now
+	close(first.resume)
+	built := 0
+	for _, c := range large {
+		got := c.once(t)
+		must(t, got.err)
+		if !got.streamed {
+			built++
 		}
-		if built := len(c.size) == 0; built != row.built {
-			t.Errorf("%d, %s: built in memory = %v, want %v", i, row.key, built, row.built)
-		}
+	}
+	if want := 4 << 20 / size; built != want {
+		t.Errorf("%d of %d responses were built in memory, want %d", built, reads, want)
+	}
+	if got := small.once(t); got.err != nil || got.streamed {
+		t.Errorf("small read: got error %v and streamed = %v, want it built in memory", got.err, got.streamed)
 	}
 }
 
 // TestRangeFromKeepsItsView checks that a response in progress does not change, holds no copy of the data, and
 // can be abandoned at any time.
 func TestRangeFromKeepsItsView(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { c.ResponseBudget = 1 << 20 })
+	f := newFixture(t, true, nil)
 	const keys = 100
 	fill := func(b byte) {
 		for i := range keys {
@@ -167,15 +198,16 @@ func TestRangeFromKeepsItsView(t *testing.T) {
 	}
 	fill('a')
 	r := rangeRequest(t, &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
-	frame, err := caller.Whole(f.Range(t.Context(), r))
+	frame, err := caller.Whole(f.Reads.Range(caller.Blocking(t.Context()), r))
 	must(t, err)
 	want := bytes.Clone(frame.Bytes())
 	frame.Free()
 
-	_, src, err := f.Range(t.Context(), r)
+	first, err := f.Reads.Range(caller.Blocking(t.Context()), r)
 	must(t, err)
-	_, left, err := f.Range(t.Context(), r)
+	second, err := f.Reads.Range(caller.Blocking(t.Context()), r)
 	must(t, err)
+	src, left := first.Source, second.Source
 	if src == nil || left == nil {
 		t.Fatal("the response was built in memory")
 	}
@@ -216,72 +248,31 @@ func TestRangeFromKeepsItsView(t *testing.T) {
 	src.Close()
 }
 
-// damaged is a list whose last record is unreadable.
-type damaged struct{ left, bytes int }
-
-func (d *damaged) Len() int   { return d.left }
-func (d *damaged) Bytes() int { return d.left * wire.SizeElement(d.bytes) }
-
-func (d *damaged) Next() ([]byte, error) {
-	d.left--
-	if d.left == 0 {
-		return nil, &revlog.CorruptError{File: "0001.seg", Offset: 32, Reason: "checksum does not match"}
-	}
-	return make([]byte, d.bytes), nil
-}
-
-// TestRangeFromDamaged checks that a damaged record ends a response that is being sent, and stops the
-// member, like all damage.
-func TestRangeFromDamaged(t *testing.T) {
-	f := newFixture(t, true, nil)
-	list := &damaged{left: 100, bytes: 3000}
-	r := wire.NewRangeReader(f.header(1), list, false, 100)
-	src := &rangeSource{s: f.Server, count: 100, r: r, release: func() {}}
-	defer src.Close()
-	piece := make([]byte, 64<<10)
-	n, err := io.ReadFull(src, piece)
-	must(t, err)
-	read := n
-	if closed(f.Failure()) {
-		t.Fatal("the member failed before the damage was read")
-	}
-	for err == nil {
-		n, err = src.Read(piece)
-		read += n
-	}
-	var e *errs.Error
-	if !errors.As(err, &e) || e.Code != errs.DataLoss || read >= src.Size() || read < 99*3000 {
-		t.Errorf("got error %v after %d bytes, want DataLoss near the end of the response", err, read)
-	}
-	await(t, f.Failure(), "the member's failure")
-}
-
 // TestLongKeysCount checks that a list of keys is charged according to the length of the keys, and that a stream
 // holds only some of the keys at a time.
 func TestLongKeysCount(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { c.ResponseBudget = 64 << 20 })
+	f := newFixture(t, true, nil)
 	const keys, size = 8, 600_000
 	for i := range keys {
 		must(t, f.put(&pb.PutRequest{Key: bytes.Repeat([]byte{byte('a' + i)}, size)}))
 	}
-	ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: new(net.TCPAddr)})
+	account := newBudget(t, 64<<20).Open("a", 0, nil)
+	ctx := memory.NewContext(t.Context(), account)
 	r := rangeRequest(t, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), KeysOnly: true})
 	count := int64(0)
-	check := func(src RangeSource) error {
+	check := func(src caller.RangeSource) error {
 		defer src.Close()
-		f.responseBytes.mu.Lock()
-		defer f.responseBytes.mu.Unlock()
 		count++
-		if f.responseBytes.all < size {
-			t.Errorf("%d response bytes are counted, want at least %d", f.responseBytes.all, size)
+		if account.Held() < size {
+			t.Errorf("%d response bytes are counted, want at least %d", account.Held(), size)
 		}
 		return nil
 	}
-	must(t, f.RangeStream(ctx, r, check))
+	must(t, f.Reads.RangeStream(ctx, r, check))
 	if count < keys/2 {
 		t.Errorf("got %d messages, want at least %d", count, keys/2)
 	}
-	_, src, err := f.Range(ctx, r)
+	resp, err := f.Reads.Range(caller.Blocking(ctx), r)
 	must(t, err)
-	must(t, check(src))
+	must(t, check(resp.Source))
 }

@@ -2,41 +2,41 @@ package server
 
 import (
 	"context"
+	"time"
 
 	"go.uber.org/zap"
 
 	"keelson/internal/base/clock"
-	"keelson/internal/base/errs"
-	"keelson/internal/base/lifecycle"
-	"keelson/internal/server/caller"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/readsvc"
 )
 
-// Linearize waits until everything that was committed at the time of the call is visible here. It
-// returns ErrTimeout after the request timeout, and ErrLeaderChanged if the leader has changed.
-func (s *Server) Linearize(ctx context.Context) error {
-	if s.linearNow() {
-		return nil
+// readRetry is how often a read-index request is repeated while it gets no response.
+const readRetry = 500 * time.Millisecond
+
+func (s *Server) readsConfig() readsvc.Config {
+	c := &s.cfg
+	return readsvc.Config{
+		Store: c.Machine, Rounds: s.rounds, Callers: s.callers, Limits: s.Limits, Queues: s.Queues,
+		IsCurrent: s.isCurrent, Header: s.header, NextID: s.ids.next, ReadError: s.fault.check,
+		RequestTimeout: c.requestTimeout(), MaxRequestBytes: c.MaxRequestBytes, MaxTxnWork: c.maxTxnWork(),
+		Slow: s.slow, Metrics: c.Metrics, Clock: c.Clock, Life: s.life, Logger: s.log,
 	}
-	r := s.reads.Join()
-	select { // the round may already be done
-	case <-r.Done():
-		return r.Err()
-	default:
+}
+
+// Linearize waits until everything that was committed at the time of the call is visible here. See
+// readsvc.Service.Linearize.
+func (s *Server) Linearize(ctx context.Context) error { return s.Reads.Linearize(ctx) }
+
+// isCurrent reports whether the published view contains every acknowledged write. See replica.Alone.
+func (s *Server) isCurrent() bool {
+	switch s.rep.Alone() {
+	case replica.Alone:
+		return true
+	case replica.OnlyVoter:
+		return s.Applied() >= s.rep.Committed()
 	}
-	timeout := s.life.Timer(s.cfg.requestTimeout())
-	defer s.life.Release(timeout)
-	defer func() { caller.Agreed(ctx, s.cfg.Clock.Now()) }()
-	select {
-	case <-r.Done():
-		return r.Err()
-	case <-ctx.Done():
-		return lifecycle.ContextError(lifecycle.Cause(ctx))
-	case <-timeout.C():
-		s.readTimedOut()
-		return errs.ErrTimeout
-	case <-s.life.Done():
-		return errs.ErrStopped
-	}
+	return false
 }
 
 // readIsSlow is called when a read-index request is repeated, which happens at most once per readRetry.
@@ -44,19 +44,6 @@ func (s *Server) readIsSlow(first uint64) {
 	s.cfg.Metrics.ReadIndexSlow()
 	s.log.Warn("waiting for ReadIndex response took too long, retrying",
 		zap.Uint64("sent-request-id", first), zap.Duration("retry-timeout", readRetry))
-}
-
-// readTimedOut counts a read that timed out. There may be thousands, so it logs at most one line per request
-// timeout.
-func (s *Server) readTimedOut() {
-	s.cfg.Metrics.ReadIndexFailed()
-	now, last, timeout := s.cfg.Clock.Now().UnixNano(), s.readWarned.Load(), s.cfg.requestTimeout()
-	if now-last >= int64(timeout) && s.readWarned.CompareAndSwap(last, now) {
-		s.log.Warn(
-			"timed out waiting for read index response (local node might have slow network)",
-			zap.Duration("timeout", timeout),
-		)
-	}
 }
 
 // repeatReads repeats read-index requests that got no response, because raft silently drops them while there
@@ -67,7 +54,7 @@ func (s *Server) repeatReads(c clock.Clock) {
 	for {
 		select {
 		case <-t.C():
-			s.reads.Repeat()
+			s.rounds.Repeat()
 		case <-s.life.Done():
 			return
 		}

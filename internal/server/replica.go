@@ -52,7 +52,7 @@ func (a *Applier) Advanced() { a.s.checkpoints.Advanced() }
 var _ replica.SpaceReporter = (*Applier)(nil)
 
 // ReadIndex is called by the replica with the response to a read-index request.
-func (a *Applier) ReadIndex(id uint64, index base.Index) { a.s.reads.Deliver(id, index) }
+func (a *Applier) ReadIndex(id uint64, index base.Index) { a.s.rounds.Deliver(id, index) }
 
 // StateChanged follows elections. It is called with the raft lock held.
 func (a *Applier) StateChanged(st replica.State) {

@@ -39,16 +39,12 @@ type Server struct {
 	ids     *ids
 	waiters *waiters
 	life    *lifecycle.Group
-	// readWarned is when a timed-out read was last logged, in Unix nanoseconds.
-	readWarned    atomic.Int64
-	ready         chan struct{}
-	responseBytes *responseBudget
-	largest       largest
+	ready   chan struct{}
+	largest largest
 
 	// These fields may be used from any goroutine.
 	applied    atomic.Uint64
 	fault      fault
-	cold       coldReads
 	revlog     atomic.Pointer[revlog.Log] // replaced by Install
 	retiredLog atomic.Pointer[revlog.Log] // the log that the last snapshot replaced; may be nil
 
@@ -56,7 +52,7 @@ type Server struct {
 	responses []pendingResponse  // for the batch being applied
 	encoded   []byte             // the batch's small responses
 	deferred  []deferredResponse // the batch's large responses, which are read later
-	flushers  flushers           // to flush after the batch
+	batch     caller.Batch       // flushed after the batch
 
 	stopOnce sync.Once
 	failed   chan error    // buffered (1); receives the fatal error
@@ -67,13 +63,11 @@ type Server struct {
 // New returns a server for opened logs and stores. Bind must be called before Start.
 func New(cfg Config) *Server {
 	s := &Server{
-		cold: coldReads{waiting: make(chan struct{}, diskWaits)},
-		cfg:  cfg, log: cfg.Logger, peers: cfg.Peers, counts: cfg.ClusterMetrics, kv: cfg.Machine.KV,
-		ids:           newIDs(cfg.MemberID, cfg.Clock.Now()),
-		life:          lifecycle.New(cfg.Clock),
-		responseBytes: newResponseBudget(cfg.ResponseBudget),
-		ready:         make(chan struct{}),
-		failed:        make(chan error, 1),
+		cfg: cfg, log: cfg.Logger, peers: cfg.Peers, counts: cfg.ClusterMetrics, kv: cfg.Machine.KV,
+		ids:    newIDs(cfg.MemberID, cfg.Clock.Now()),
+		life:   lifecycle.New(cfg.Clock),
+		ready:  make(chan struct{}),
+		failed: make(chan error, 1),
 	}
 	s.Queues = admission.New(cfg.Admission, cfg.Clock.Now())
 	s.waiters = newWaiters(s.rejected)

@@ -26,7 +26,7 @@ func TestWaitEnds(t *testing.T) {
 		f := newFixture(t, false, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		_, err := caller.Whole(f.Put(ctx, putRequest(t, &pb.PutRequest{Key: []byte("k")})))
+		_, err := caller.Whole(f.Put(caller.Blocking(ctx), putRequest(t, &pb.PutRequest{Key: []byte("k")})))
 		if !errors.Is(err, errs.ErrRawCanceled) {
 			t.Fatalf("Put with a canceled context: got error %v, want %v", err, errs.ErrRawCanceled)
 		}
@@ -35,7 +35,7 @@ func TestWaitEnds(t *testing.T) {
 		f := newFixture(t, false, nil)
 		ctx, cancel := context.WithDeadline(t.Context(), time.Unix(0, 0))
 		defer cancel()
-		_, err := caller.Whole(f.Put(ctx, putRequest(t, &pb.PutRequest{Key: []byte("k")})))
+		_, err := caller.Whole(f.Put(caller.Blocking(ctx), putRequest(t, &pb.PutRequest{Key: []byte("k")})))
 		if !errors.Is(err, errs.ErrRawDeadline) {
 			t.Fatalf("Put past its deadline: got error %v, want %v", err, errs.ErrRawDeadline)
 		}
@@ -54,7 +54,7 @@ func TestWaitEnds(t *testing.T) {
 			t.Fatalf("Linearize that timed out: got error %v, want %v", err, errs.ErrTimeout)
 		}
 		if _, err := caller.Whole(
-			f.Range(t.Context(), &wire.RangeRequest{Key: []byte("k"), Serializable: true}),
+			f.Reads.Range(caller.Blocking(t.Context()), &wire.RangeRequest{Key: []byte("k"), Serializable: true}),
 		); err != nil {
 			t.Fatalf("serializable read without a leader: got error %v, want nil", err)
 		}
@@ -125,7 +125,7 @@ func TestRequestTooLarge(t *testing.T) {
 
 func (f *fixture) grant(id base.LeaseID, ttl int64) {
 	f.t.Helper()
-	_, err := f.Leases.LeaseGrant(f.t.Context(), &wire.LeaseGrantRequest{ID: id, TTL: ttl})
+	_, err := f.leaseGrant(f.t.Context(), &wire.LeaseGrantRequest{ID: id, TTL: ttl})
 	must(f.t, err)
 }
 
@@ -193,7 +193,7 @@ func TestRenewPaths(t *testing.T) {
 	// IDs that the server chooses are positive and not in use.
 	seen := map[int64]bool{}
 	for range 20 {
-		r, err := f.Leases.LeaseGrant(t.Context(), &wire.LeaseGrantRequest{TTL: 50})
+		r, err := f.leaseGrant(t.Context(), &wire.LeaseGrantRequest{TTL: 50})
 		must(t, err)
 		if r.ID <= 0 || seen[r.ID] || r.TTL != 50 {
 			t.Fatalf("grant = %v, want a new positive ID and TTL 50", r)

@@ -40,7 +40,7 @@ func one(t *testing.T, lines *observer.ObservedLogs, msg string) map[string]any 
 func TestSlowEntryIsLogged(t *testing.T) {
 	f, lines := observed(t, func(c *Config) { c.SlowApply = -1 }) // everything is slow
 	must(t, f.put(&pb.PutRequest{Key: []byte("foo"), Value: []byte("secret")}))
-	fr, err := caller.Whole(f.Range(t.Context(), &wire.RangeRequest{Key: []byte("foo")}))
+	fr, err := caller.Whole(f.Reads.Range(caller.Blocking(t.Context()), &wire.RangeRequest{Key: []byte("foo")}))
 	must(t, err)
 	fr.Free()
 	var puts, ranges int
@@ -73,7 +73,7 @@ func TestSlowEntryIsLogged(t *testing.T) {
 // already compacted.
 func TestRejectedEntryIsLogged(t *testing.T) {
 	f, lines := observed(t, nil)
-	if _, err := f.Leases.LeaseRevoke(
+	if _, err := f.leaseRevoke(
 		t.Context(),
 		&wire.LeaseRevokeRequest{ID: 77},
 	); !errors.Is(

@@ -17,7 +17,7 @@ import (
 func (f *fixture) streamed(p *pb.RangeRequest) (all *pb.RangeResponse, pieces int, err error) {
 	f.t.Helper()
 	all = &pb.RangeResponse{}
-	err = f.RangeStream(f.t.Context(), rangeRequest(f.t, p), func(m RangeSource) error {
+	err = f.Reads.RangeStream(f.t.Context(), rangeRequest(f.t, p), func(m caller.RangeSource) error {
 		defer m.Close()
 		body := make([]byte, m.Size())
 		if _, err := io.ReadFull(m, body); err != nil {
@@ -51,7 +51,7 @@ func TestStreamsSortAsRangesDo(t *testing.T) {
 				{Limit: limit}, {Limit: limit, KeysOnly: true}, {Limit: limit, CountOnly: true}, {Limit: limit, Revision: keys},
 			} {
 				p.Key, p.RangeEnd, p.SortTarget = []byte("k"), []byte("l"), target
-				fr, err := caller.Whole(f.Range(t.Context(), rangeRequest(t, p)))
+				fr, err := caller.Whole(f.Reads.Range(caller.Blocking(t.Context()), rangeRequest(t, p)))
 				must(t, err)
 				want := &pb.RangeResponse{}
 				must(t, proto.Unmarshal(fr.Bytes(), want))

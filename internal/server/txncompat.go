@@ -1,11 +1,11 @@
 package server
 
 import (
-	"context"
 	"errors"
 
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
 )
 
@@ -18,11 +18,17 @@ func (s *Server) mayFailOnlyHere(r *wire.TxnRequest) bool {
 
 // checkRevisions keeps a transaction that matches mayFailOnlyHere out of the raft log if it would fail now. A
 // compaction that is committed between this check and the transaction can still make the members disagree.
-func (s *Server) checkRevisions(ctx context.Context, r *wire.TxnRequest) error {
-	if err := s.Linearize(ctx); err != nil {
+func (s *Server) checkRevisions(c *caller.Call, r *wire.TxnRequest) error {
+	if !s.mayFailOnlyHere(r) {
+		return nil
+	}
+	if !c.MayBlock() {
+		return caller.ErrWouldBlock
+	}
+	if err := s.Linearize(c.Context); err != nil {
 		return err
 	}
-	who, err := s.callers.Of(ctx)
+	who, err := s.callers.OfCall(c)
 	if err != nil {
 		return err
 	}

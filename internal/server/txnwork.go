@@ -1,10 +1,10 @@
 package server
 
 import (
-	"context"
 	"sync/atomic"
 
 	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
 )
 
@@ -13,15 +13,20 @@ import (
 // values that it stores again is lower.
 const maxValues = 256
 
+func (c *Config) maxTxnWork() int64 { return int64(c.MaxRequestBytes) * maxValues }
+
 // checkWork rejects a transaction that would delay other writes for a long time.
-func (s *Server) checkWork(ctx context.Context, r *wire.TxnRequest) error {
+func (s *Server) checkWork(c *caller.Call, r *wire.TxnRequest) error {
 	if state.IsLight(r) {
 		return nil
 	}
+	if !c.MayBlock() {
+		return caller.ErrWouldBlock
+	}
 	v := s.kv.View()
 	defer v.Release()
-	if err := state.CheckWork(ctx, v, r, int64(s.cfg.MaxRequestBytes)*maxValues); err != nil {
-		return s.readError(err)
+	if err := state.CheckWork(c.Context, v, r, s.cfg.maxTxnWork()); err != nil {
+		return s.fault.check(err)
 	}
 	return nil
 }

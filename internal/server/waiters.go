@@ -5,48 +5,41 @@ import (
 	"sync"
 	"time"
 
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/consensus/replica"
 	"keelson/internal/server/admission"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
 )
 
 // outcome is what a waiter receives: an error, an encoded response, or the state machine's result for requests
 // that are not on the hot path.
 type outcome struct {
-	err   error
-	frame *wire.Frame
-	msg   []byte       // the response of an asynchronous request, if it is small
-	src   *rangeSource // the response, if it is large
-	res   *state.Result
-	at    span // when the entry was applied; zero if it was not
+	err  error
+	resp caller.Response
+	res  *state.Result
+	at   span // when the entry was applied; zero if it was not
 }
 
-// drop releases an outcome that is not delivered.
-func (o *outcome) drop() {
-	if o.frame != nil {
-		o.frame.Free()
-	}
-	if o.src != nil {
-		o.src.Close()
-	}
-}
-
-// waiter represents a request that waits for its outcome. A blocking request receives the outcome from the done
-// channel; an asynchronous request receives it through the Completion in the "to" field (see async.go).
+// waiter represents a proposal that waits for its outcome. A blocking request receives the outcome from the done
+// channel; a pending request receives it through the Completion in the "to" field (see pending.go).
 type waiter struct {
-	id    uint64
-	kind  wire.Kind
-	start time.Time
-	from  admission.Origin
-	prop  replica.Proposal
-	read  *read // set instead of prop for an asynchronous read
-	to    Completion
-	done  chan outcome // buffered (1), so that responding never blocks
-	// cancel aborts the reading of a deferred response, if one is in progress. It is guarded by the shard's lock.
-	cancel context.CancelFunc
+	id     uint64
+	kind   wire.Kind
+	start  time.Time
+	from   admission.Origin
+	memory *memory.Account
+	prop   replica.Proposal
+	to     caller.Completion
+	ctx    context.Context // the context of a blocking request
+	done   chan outcome    // buffered (1), so that responding never blocks
 
-	// For writes, see admission.go.
+	// For a deferred response. These fields are guarded by the shard's lock.
+	applied bool
+	cancel  context.CancelFunc // aborts the reading of the response, if it is in progress
+
+	// See admission.go.
 	rep    *replica.Replica
 	ticket admission.Ticket
 	key    []byte // the request's first key; points into prop.Data
@@ -88,7 +81,7 @@ func (w *waiters) new() *waiter {
 // reuse returns a waiter to the pool after its entry was applied and its outcome has arrived. It skips the
 // waiter if raft has not copied the entry yet, because the replica may still need the proposal.
 func (w *waiters) reuse(wt *waiter) {
-	if wt.read != nil || !wt.prop.Copied() {
+	if !wt.prop.Copied() {
 		return
 	}
 	data := wt.prop.Data[:0]
@@ -97,6 +90,7 @@ func (w *waiters) reuse(wt *waiter) {
 	}
 	wt.prop.Reset()
 	wt.prop.Data, wt.to, wt.from = data, nil, admission.Origin{}
+	wt.ctx, wt.memory, wt.applied = nil, nil, false
 	wt.ticket, wt.key = admission.Ticket{}, nil
 	w.pool.Put(wt)
 }
@@ -109,33 +103,61 @@ func (w *waiters) put(wt *waiter) {
 	s.Unlock()
 }
 
-// takeAsync removes and returns the waiters of asynchronous requests that started before the given time.
-func (w *waiters) takeAsync(before time.Time) (late []*waiter) {
+// takePending removes and returns the waiters of pending requests that match. It calls match with a lock held.
+func (w *waiters) takePending(match func(*waiter) bool) (taken []*waiter) {
 	for i := range w.shards {
 		s := &w.shards[i]
 		s.Lock()
 		for id, wt := range s.m {
-			if wt.to != nil && wt.start.Before(before) {
+			if wt.to != nil && match(wt) {
 				delete(s.m, id)
 				wt.cancelRead()
-				late = append(late, wt)
+				taken = append(taken, wt)
 			}
 		}
 		s.Unlock()
 	}
-	return late
+	return taken
 }
 
 // has reports whether the ID has a waiter.
-func (w *waiters) has(id uint64) bool { return w.find(id) != nil }
-
-// find returns the waiter with the given ID, or nil if there is none. The waiter stays in the table.
-func (w *waiters) find(id uint64) *waiter {
+func (w *waiters) has(id uint64) bool {
 	s := &w.shards[id%uint64(len(w.shards))]
 	s.Lock()
+	defer s.Unlock()
+	return s.m[id] != nil
+}
+
+// account returns the memory account of the client that waits for id, or nil if there is none.
+func (w *waiters) account(id uint64) *memory.Account {
+	s := &w.shards[id%uint64(len(w.shards))]
+	s.Lock()
+	defer s.Unlock()
+	if wt := s.m[id]; wt != nil {
+		return wt.memory
+	}
+	return nil
+}
+
+// markApplied records that only the response of a request is missing, and returns its waiter, or nil if there is none.
+// The waiter stays in the table.
+func (w *waiters) markApplied(id uint64) *waiter {
+	s := &w.shards[id%uint64(len(w.shards))]
+	s.Lock()
+	defer s.Unlock()
 	wt := s.m[id]
-	s.Unlock()
+	if wt != nil {
+		wt.applied = true
+	}
 	return wt
+}
+
+// isApplied reports whether markApplied was called for a waiter.
+func (w *waiters) isApplied(wt *waiter) bool {
+	s := &w.shards[wt.id%uint64(len(w.shards))]
+	s.Lock()
+	defer s.Unlock()
+	return wt.applied
 }
 
 // take removes and returns the waiter for id, or nil if there is none. It cancels any deferred response that
@@ -152,30 +174,37 @@ func (w *waiters) take(id uint64) *waiter {
 	return wt
 }
 
-// setCancel registers the function that aborts the reading of a deferred response, and returns the waiting
-// client. ok is false if id no longer has a waiter.
-func (w *waiters) setCancel(id uint64, cancel context.CancelFunc) (from admission.Origin, ok bool) {
+// beginRead returns the context and the client for reading a deferred response. The context carries the client's
+// memory account, and ends when the waiter leaves the table. ok is false if it has left already.
+func (w *waiters) beginRead(id uint64) (ctx context.Context, from admission.Origin, ok bool) {
 	s := &w.shards[id%uint64(len(w.shards))]
 	s.Lock()
 	defer s.Unlock()
 	wt := s.m[id]
 	if wt == nil {
-		return from, false
+		return nil, from, false
 	}
-	wt.cancel = cancel
-	return wt.from, true
+	if wt.ctx != nil {
+		// The request may hold memory already, which its context knows. If that context ends, the waiting goroutine
+		// chooses the error, because a plain context error would tell the client that the write had no effect.
+		ctx = context.WithoutCancel(wt.ctx)
+	} else {
+		ctx = memory.NewContext(context.Background(), wt.memory)
+	}
+	ctx, wt.cancel = context.WithCancel(ctx)
+	return ctx, wt.from, true
 }
 
-// deliver passes an outcome to the goroutine that waits for it. For an asynchronous request it returns the
+// deliver passes an outcome to the goroutine that waits for it. For a pending request it returns the
 // waiter instead, and the caller must respond. If there is no waiter, the outcome is dropped.
-func (w *waiters) deliver(id uint64, out outcome) (async *waiter) {
+func (w *waiters) deliver(id uint64, out outcome) (pending *waiter) {
 	s := &w.shards[id%uint64(len(w.shards))]
 	s.Lock()
 	defer s.Unlock()
 	wt := s.m[id]
 	delete(s.m, id)
 	if wt == nil {
-		out.drop()
+		out.resp.Release()
 		return nil
 	}
 	wt.cancelRead()
@@ -200,7 +229,7 @@ func (w *waiters) giveUp(wt *waiter) {
 	}
 	select {
 	case out := <-wt.done:
-		out.drop()
+		out.resp.Release()
 	default:
 	}
 }

@@ -1,11 +1,7 @@
 package server
 
 import (
-	"context"
 	"errors"
-	"net"
-	"runtime"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -81,83 +77,6 @@ func TestIDs(t *testing.T) {
 	g.suffix.Store(1<<48 - 1)
 	if id := g.next(); id>>48 != 0xfd7b {
 		t.Fatalf("ID after the time bits overflowed = %x, want member prefix fd7b", id)
-	}
-}
-
-// TestDeferredResponsesOfClients checks that a client waits only for its own responses. It waits sooner while
-// all clients together exceed the total, and is never rejected.
-func TestDeferredResponsesOfClients(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	over, end := context.WithCancel(ctx)
-	end()
-	u := newResponseBudget(64 << 20) // 8 MiB for each client; 256 KiB is a small amount
-	var clients []*net.TCPAddr
-	for range 12 {
-		clients = append(clients, new(net.TCPAddr))
-	}
-	hold := func(ctx context.Context, client int, bytes int64) (func(), error) {
-		return u.acquire(ctx, clients[client], bytes)
-	}
-	var release []func()
-	for i := range 8 { // each client may have two of these responses
-		for range 2 {
-			r, err := hold(ctx, i, 4<<20)
-			must(t, err)
-			release = append(release, r)
-		}
-	}
-	_, err := hold(over, 0, 1)
-	wantErr(t, "a third response", err, errs.ErrRawCanceled)
-	waiting := later(func() error {
-		r, err := hold(ctx, 0, 1<<20)
-		if err == nil {
-			r()
-		}
-		return err
-	})
-	r, err := hold(ctx, 8, 100<<20) // more than the share of a client
-	must(t, err)
-	release = append(release, r)
-	r, err = hold(ctx, 9, 100<<10)
-	must(t, err)
-	release = append(release, r)
-	r, err = hold(ctx, 9, 100<<10)
-	must(t, err)
-	release = append(release, r)
-	beyondTotal := later(func() error {
-		r, err := hold(ctx, 9, 100<<10)
-		if err == nil {
-			r()
-		}
-		return err
-	})
-	for waits := false; !waits; runtime.Gosched() {
-		if len(beyondTotal) > 0 {
-			t.Fatalf("more than a little while all hold too much: got %v, want it to wait", <-beyondTotal)
-		}
-		u.mu.Lock()
-		waits = u.freed != nil
-		u.mu.Unlock()
-	}
-	for _, r := range slices.Backward(release) { // the response of the client that waits is released last
-		r()
-	}
-	must(t, await(t, waiting, "free capacity"))
-	must(t, await(t, beyondTotal, "memory of the total"))
-	if u.all != 0 || len(u.by) != 0 {
-		t.Errorf("%d bytes and %d clients are still counted, want none", u.all, len(u.by))
-	}
-}
-
-func TestNextChunk(t *testing.T) {
-	for _, c := range []struct{ keys, size, want int }{
-		{10, 100, 20}, {20, 500, 40}, {20, 800, 25}, {20, 1000, 20}, {20, 2000, 10},
-		{1, 99999, 1}, {7, 0, 14}, {maxChunkKeys, 1, maxChunkKeys},
-	} {
-		if got := nextChunk(c.keys, c.size, 1000); got != c.want {
-			t.Errorf("%d keys in %d bytes: next %d, want %d", c.keys, c.size, got, c.want)
-		}
 	}
 }
 

@@ -22,44 +22,48 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// Put stores a key-value pair. A small response is returned as a frame, and a large response as a source that reads
-// the values while they are sent. The caller must free the frame or close the source.
-func (s *Server) Put(ctx context.Context, r *wire.PutRequest) (*wire.Frame, RangeSource, error) {
-	return s.write(ctx, wire.KindPut, r.Raw)
+// The methods for requests take a caller.Call, which describes the ways in which they can end. A pending write is
+// not started before the next call of Submit.
+
+// Put stores a key-value pair.
+func (s *Server) Put(c *caller.Call, r *wire.PutRequest) (caller.Response, error) {
+	return s.write(c, wire.KindPut, r.Raw)
 }
 
-// DeleteRange deletes the keys in a range. It returns its response in the same way as Put.
-func (s *Server) DeleteRange(ctx context.Context, r *wire.DeleteRangeRequest) (*wire.Frame, RangeSource, error) {
+// DeleteRange deletes the keys in a range.
+func (s *Server) DeleteRange(c *caller.Call, r *wire.DeleteRangeRequest) (caller.Response, error) {
 	if err := s.Space.DeletesFit(r.Range()); err != nil {
-		return nil, nil, err
+		return caller.Response{}, err
 	}
-	return s.write(ctx, wire.KindDeleteRange, r.Raw)
+	return s.write(c, wire.KindDeleteRange, r.Raw)
 }
 
-// Txn executes a transaction, through the raft log if it may write and on a view otherwise. It returns its
-// response in the same way as Put.
-func (s *Server) Txn(ctx context.Context, r *wire.TxnRequest) (*wire.Frame, RangeSource, error) {
-	out, err := s.txn(ctx, r)
-	out.err = err
-	return out.made()
-}
-
-func (s *Server) txn(ctx context.Context, r *wire.TxnRequest) (outcome, error) {
+// Txn executes a transaction, through the raft log if it may write and on a view otherwise.
+func (s *Server) Txn(c *caller.Call, r *wire.TxnRequest) (caller.Response, error) {
 	if state.IsReadOnly(r) {
-		return s.readTxn(ctx, r)
+		return s.Reads.Txn(c, r)
 	}
-	if err := s.checkWork(ctx, r); err != nil {
-		return outcome{}, err
+	err := s.checkWork(c, r)
+	if err == nil {
+		err = s.checkRevisions(c, r)
 	}
-	if s.mayFailOnlyHere(r) {
-		if err := s.checkRevisions(ctx, r); err != nil {
-			return outcome{}, err
-		}
+	if err == nil {
+		err = s.Space.TxnFits(r)
 	}
-	if err := s.Space.TxnFits(r); err != nil {
-		return outcome{}, err
+	if err != nil {
+		return caller.Response{}, err
 	}
-	return s.propose(ctx, 0, wire.KindTxn, r.Raw)
+	return s.write(c, wire.KindTxn, r.Raw)
+}
+
+// LeaseGrant creates a lease.
+func (s *Server) LeaseGrant(c *caller.Call, r *wire.LeaseGrantRequest) (caller.Response, error) {
+	return s.write(c, wire.KindLeaseGrant, wire.EncodeLeaseGrantRequest(s.Leases.GrantedID(r), r.TTL))
+}
+
+// LeaseRevoke ends a lease and deletes its keys.
+func (s *Server) LeaseRevoke(c *caller.Call, r *wire.LeaseRevokeRequest) (caller.Response, error) {
+	return s.write(c, wire.KindLeaseRevoke, wire.EncodeLeaseRevokeRequest(r.ID))
 }
 
 // Compact discards history below a revision. If r.Physical is set, it returns only once this member has
@@ -68,7 +72,7 @@ func (s *Server) Compact(ctx context.Context, r *wire.CompactionRequest) (*wire.
 	if err := s.callers.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
-	f, _, err := s.write(ctx, wire.KindCompaction, r.Raw)
+	f, err := caller.Whole(s.write(caller.Blocking(ctx), wire.KindCompaction, r.Raw))
 	if r.Physical && (err == nil || errors.Is(err, errs.ErrCompacted)) {
 		if werr := s.compactor.Await(ctx); werr != nil {
 			if f != nil {
@@ -81,56 +85,56 @@ func (s *Server) Compact(ctx context.Context, r *wire.CompactionRequest) (*wire.
 }
 
 // write proposes a request whose response is encoded when the request is applied.
-func (s *Server) write(ctx context.Context, kind wire.Kind, body []byte) (*wire.Frame, RangeSource, error) {
-	out, err := s.propose(ctx, 0, kind, body)
-	out.err = err
-	return out.made()
+func (s *Server) write(c *caller.Call, kind wire.Kind, body []byte) (caller.Response, error) {
+	out, err := s.propose(c, proposal{kind: kind, body: body})
+	return out.resp, err
 }
 
-// propose proposes a request and waits until it is applied. The body argument is the encoded request, which is
-// copied. If the term is not 0, the request is proposed only while this member is the leader in that term.
-func (s *Server) propose(ctx context.Context, term base.Term, kind wire.Kind, body []byte) (outcome, error) {
+// proposal is a request for the raft log.
+type proposal struct {
+	kind wire.Kind
+	body []byte // the encoded request, which is copied
+	// If term is not 0, the request is proposed only while this member is the leader in that term.
+	term base.Term
+}
+
+// propose proposes a request. If the call may block, propose waits until the request is applied. Otherwise it leaves
+// the call pending.
+func (s *Server) propose(c *caller.Call, p proposal) (outcome, error) {
 	start := s.cfg.Clock.Now()
-	err := s.admit(kind)
-	var who auth.Caller
-	if err == nil {
-		who, err = s.proposer(ctx, kind, body, term)
+	w, err := s.enqueue(c, p, start)
+	if err != nil && !errors.Is(err, caller.ErrWouldBlock) {
+		s.took(p.kind, start, s.cfg.Clock.Now(), err)
 	}
-	var w *waiter
-	if err == nil {
-		w, err = s.enqueue(s.ids.next(), who, originOf(ctx, who), term, kind, body, nil, start)
-	}
-	if err != nil {
-		s.took(kind, start, s.cfg.Clock.Now(), err)
+	if err != nil || !c.MayBlock() {
 		return outcome{}, err
 	}
 	s.rep.Submit()
-	out, received := s.await(ctx, w)
+	out, received := s.await(c.Context, w)
 	now := s.cfg.Clock.Now()
 	s.ended(w, &out, now)
-	caller.Agreed(ctx, cmp.Or(out.at.from, now))
+	caller.Agreed(c.Context, cmp.Or(out.at.from, now))
 	if received {
 		s.waiters.reuse(w)
 	}
 	return out, out.err
 }
 
-// enqueue wraps a request in an entry, registers its waiter, and queues the proposal for the replica's next
-// Submit. If a Completion is given, the waiter may already have received its response and been reused by the time
-// enqueue returns.
-func (s *Server) enqueue(
-	id uint64,
-	who auth.Caller,
-	from admission.Origin,
-	term base.Term,
-	kind wire.Kind,
-	body []byte,
-	to Completion,
-	start time.Time,
-) (*waiter, error) {
+// enqueue checks a request, wraps it in an entry, registers its waiter, and queues the proposal for the replica's next
+// Submit. The waiter of a pending call may already have received its response and been reused by the time enqueue
+// returns.
+func (s *Server) enqueue(c *caller.Call, p proposal, start time.Time) (*waiter, error) {
+	if err := s.admit(p.kind); err != nil {
+		return nil, err
+	}
+	who, err := s.proposer(c, p)
+	if err != nil {
+		return nil, err
+	}
+	id, kind, body := s.ids.next(), p.kind, p.body
+	from := admission.Origin{Peer: c.Peer(), User: who.Name()}
 	h := wire.RequestHeader{ID: id, Username: who.Name(), AuthRevision: who.Revision()}
 	size := wire.SizeRaftRequest(h, kind, len(body))
-	var err error
 	// A member's attributes never come from a client, and may carry a state.Claim that Portable would drop.
 	if kind != wire.KindClusterMemberAttrSet {
 		if size > s.cfg.MaxRequestBytes {
@@ -139,17 +143,20 @@ func (s *Server) enqueue(
 		if err := s.Limits.ChargeWrite(from, kind, body); err != nil {
 			return nil, err
 		}
-		if body, err = wire.Portable(kind, body); err != nil {
+		body, err = wire.Portable(kind, body)
+		if err != nil {
 			return nil, err
 		}
 	}
 	s.largest.add(size)
 	w := s.waiters.new()
-	w.id, w.kind, w.start, w.from, w.to, w.rep = id, kind, start, from, to, s.rep
-	w.prop.Term, w.prop.Data = term, wire.AppendRaftRequest(slices.Grow(w.prop.Data, size), h, kind, body)
+	w.id, w.kind, w.start, w.from, w.rep = id, kind, start, from, s.rep
+	w.ctx, w.memory = c.Context, c.Memory
+	w.prop.Term, w.prop.Data = p.term, wire.AppendRaftRequest(slices.Grow(w.prop.Data, size), h, kind, body)
 	kept := wire.BodyOf(w.prop.Data, kind, len(body))
-	if to != nil {
-		to.Keep(kept)
+	if !c.MayBlock() {
+		w.to = c.Completion
+		w.to.Keep(kept)
 	}
 	s.setTicket(w, kept)
 	s.waiters.put(w)
@@ -159,38 +166,37 @@ func (s *Server) enqueue(
 		s.cfg.Metrics.ProposalPending(-1)
 		return nil, w.rejection(err)
 	}
+	if !c.MayBlock() {
+		c.Pending = id
+	}
 	return w, nil
 }
 
-// proposer returns the user of a request: the user in ctx, or root for decisions that the member makes as the
-// leader of a term. A login has no user yet. A request that its user is not permitted to make is rejected
-// here, before it enters the raft log.
-func (s *Server) proposer(
-	ctx context.Context,
-	kind wire.Kind,
-	body []byte,
-	term base.Term,
-) (who auth.Caller, err error) {
-	switch {
-	case kind == wire.KindAuthenticate:
+// proposer returns the user of a request. A login has no user yet. A request that its user is not permitted to make
+// is rejected here, before it enters the raft log.
+func (s *Server) proposer(c *caller.Call, p proposal) (who auth.Caller, err error) {
+	if p.kind == wire.KindAuthenticate {
 		return who, nil
-	case term != 0:
-		ctx = caller.AsRoot(ctx)
 	}
-	who, err = s.callers.Of(ctx)
+	who, err = s.callers.OfCall(c)
 	if err == nil {
-		err = mayPropose(who, kind)
+		err = mayPropose(who, p.kind)
 	}
-	if err != nil || s.cfg.Machine.Authorize(who, kind, body) == nil {
+	if err != nil || s.cfg.Machine.Authorize(who, p.kind, p.body) == nil {
 		return who, err
 	}
 	// Another member may have acknowledged changes to users, roles or permissions that are not applied here yet.
-	if err := s.Linearize(ctx); err != nil {
-		return who, err
+	switch {
+	case c.MayBlock():
+		err = s.Linearize(c.Context)
+	case !s.isCurrent():
+		err = caller.ErrWouldBlock
 	}
-	who, err = s.callers.Of(ctx)
 	if err == nil {
-		err = s.cfg.Machine.Authorize(who, kind, body)
+		who, err = s.callers.OfCall(c)
+	}
+	if err == nil {
+		err = s.cfg.Machine.Authorize(who, p.kind, p.body)
 	}
 	return who, err
 }
@@ -224,16 +230,20 @@ func (c *Config) admits(kind wire.Kind, committed, applied base.Index) bool {
 func (s *Server) await(ctx context.Context, w *waiter) (out outcome, received bool) {
 	timeout := s.life.Timer(s.cfg.requestTimeout())
 	defer s.life.Release(timeout)
-	select {
-	case out := <-w.done:
-		return out, true
-	case <-ctx.Done():
-		return outcome{err: s.abandon(w, lifecycle.Cause(ctx))}, false
-	case <-timeout.C():
-		return outcome{err: s.abandon(w, context.DeadlineExceeded)}, false
-	case <-s.life.Done():
-		s.waiters.giveUp(w)
-		return outcome{err: errs.ErrStopped}, false
+	for {
+		select {
+		case out := <-w.done:
+			return out, true
+		case <-ctx.Done():
+			return outcome{err: s.abandon(w, lifecycle.Cause(ctx))}, false
+		case <-timeout.C():
+			if !s.waiters.isApplied(w) { // otherwise only the response is missing; see deferredresponse.go
+				return outcome{err: s.abandon(w, context.DeadlineExceeded)}, false
+			}
+		case <-s.life.Done():
+			s.waiters.giveUp(w)
+			return outcome{err: errs.ErrStopped}, false
+		}
 	}
 }
 
@@ -272,7 +282,7 @@ func (s *Server) rejected(id uint64, err error) {
 			w.done <- out
 			return
 		}
-		s.finish(w, out, s.cfg.Clock.Now()).Flush()
+		s.finishAlone(w, out)
 	}
 }
 
@@ -300,7 +310,7 @@ func (s *Server) Propose(ctx context.Context, kind wire.Kind, m proto.Message) (
 
 // ProposeAsLeader is Propose for a decision made as the leader of a term. The request is rejected if this
 // member no longer leads in that term. The result is nil for requests whose response is encoded when they are
-// applied: put, delete, txn and compaction.
+// applied: put, delete, txn, compaction, and the grant and revocation of leases.
 func (s *Server) ProposeAsLeader(
 	ctx context.Context,
 	term base.Term,
@@ -315,8 +325,11 @@ func (s *Server) ProposeAsLeader(
 	if err != nil {
 		return nil, err
 	}
-	out, err := s.propose(ctx, term, kind, body)
-	out.drop()
+	if term != 0 { // the member decides, not a user
+		ctx = caller.AsRoot(ctx)
+	}
+	out, err := s.propose(caller.Blocking(ctx), proposal{kind, body, term})
+	out.resp.Release()
 	return out.res, err
 }
 

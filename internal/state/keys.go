@@ -14,7 +14,7 @@ func (a *apply) put() error {
 	err := a.checkPut(&a.putReq, nil, &done)
 	var prev []byte
 	if err == nil {
-		now := a.mayReadNow() > 0
+		now := a.putReq.PrevKV && a.mayReadNow() > 0
 		tx := a.KV.Begin()
 		if a.want && a.putReq.PrevKV && !now {
 			later := tx.DeferRange(mvcc.RangeOptions{KeyRange: base.KeyRange{Key: a.putReq.Key}})
@@ -99,7 +99,8 @@ func (m *Machine) putTx(tx *mvcc.Tx, r *wire.PutRequest, want bool, done *Operat
 func (a *apply) deleteRange() error {
 	tx := a.KV.Begin()
 	var done Operations
-	p, err := a.deleteTx(tx, &a.deleteReq, a.want, a.mayReadNow() > 0, &done)
+	now := a.deleteReq.PrevKV && a.mayReadNow() > 0
+	p, err := a.deleteTx(tx, &a.deleteReq, a.want, now, &done)
 	tx.End()
 	a.readInBatch += p.bytes()
 	a.res.Deleted, a.res.PrevKVs, a.res.Done = p.count, p.kvs, done.together()

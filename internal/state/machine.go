@@ -32,7 +32,8 @@ type Machine struct {
 	eval txn
 	res  Result
 
-	readInBatch int // bytes of pairs read for responses in this batch; see readAtOnce
+	readInBatch   int                  // bytes of pairs read for responses in this batch; see readAtOnce
+	underPressure func(id uint64) bool // see BeginBatch
 }
 
 // Result is the result of one entry.

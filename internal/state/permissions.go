@@ -2,8 +2,10 @@ package state
 
 import (
 	"keelson/internal/base"
+	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
 	"keelson/internal/state/auth"
+	"keelson/internal/state/mvcc"
 )
 
 // This file defines the permissions that requests need while authentication is enabled. They are checked
@@ -28,6 +30,22 @@ func (m *Machine) Authorize(c auth.Caller, kind wire.Kind, body []byte) error {
 }
 
 const anonymousTxnBytes = 1 << 10
+
+// ViewFor returns the published view, for a read whose permissions were checked against c. The view may be newer than
+// that check, so ViewFor returns ErrAuthOldRevision if users or roles have changed since, or if authentication has been
+// enabled. All reads of keys on behalf of clients get their views here. The caller must release the view.
+func (m *Machine) ViewFor(c auth.Caller) (*mvcc.View, error) {
+	v := m.KV.View()
+	err := c.CheckStill(m.Auth)
+	if c.MayAll() && m.Auth.View().Enabled() {
+		err = errs.ErrAuthOldRevision
+	}
+	if err != nil {
+		v.Release()
+		return nil, err
+	}
+	return v, nil
+}
 
 func (a *apply) mayPutIt() error    { return a.mayPut(a.caller, &a.putReq) }
 func (a *apply) mayDeleteIt() error { return mayDelete(a.caller, &a.deleteReq) }

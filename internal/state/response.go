@@ -31,11 +31,19 @@ const (
 	readAtOnceBatch = 4 << 20
 )
 
-// BeginBatch resets the batch's read limit. Call it before applying the first entry of a batch.
-func (m *Machine) BeginBatch() { m.readInBatch = 0 }
+// BeginBatch resets the batch's read limit. Call it before applying the first entry of a batch. Nothing
+// is read during apply for a request for which underPressure returns true. That function may be nil.
+func (m *Machine) BeginBatch(underPressure func(id uint64) bool) {
+	m.readInBatch, m.underPressure = 0, underPressure
+}
 
-// mayReadNow returns how many bytes of key-value pairs the next request may read during apply.
-func (m *Machine) mayReadNow() int { return min(readAtOnce, readAtOnceBatch-m.readInBatch) }
+// mayReadNow returns how many bytes of key-value pairs the request may read during apply.
+func (a *apply) mayReadNow() int {
+	if a.want && a.underPressure != nil && a.underPressure(a.res.ID) {
+		return 0
+	}
+	return min(readAtOnce, readAtOnceBatch-a.readInBatch)
+}
 
 // part is the response to one operation of a transaction. In a list of parts, a nested transaction is
 // followed by the parts for its own operations.

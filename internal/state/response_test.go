@@ -192,7 +192,7 @@ func TestBatchReadsLittle(t *testing.T) {
 		},
 	} {
 		f := newFeed(t)
-		f.BeginBatch()
+		f.BeginBatch(nil)
 		atOnce := 0
 		var res Result
 		for range readAtOnceBatch/size + 10 {
@@ -215,7 +215,7 @@ func TestBatchReadsLittle(t *testing.T) {
 		if n := proto.Size(row.resp); n < size || n > size+200 {
 			t.Errorf("%v: response has %d bytes, want about %d", row.request, n, size)
 		}
-		f.BeginBatch()
+		f.BeginBatch(nil)
 		_, err := f.request(wire.KindPut, pair)
 		must(t, err)
 		if res, err = f.request(row.kind, row.request); err != nil || res.Unread != nil {

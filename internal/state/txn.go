@@ -24,10 +24,11 @@ func (a *apply) txn() error {
 	tx := a.KV.Begin()
 	defer tx.End()
 	t := &a.Machine.eval
+	atOnce := a.mayReadNow()
 	*t = txn{
 		Machine: a.Machine,
 		want:    a.want,
-		left:    a.mayReadNow(),
+		left:    atOnce,
 		read:    tx,
 		path:    t.path[:0],
 		parts:   t.parts[:0],
@@ -52,7 +53,7 @@ func (a *apply) txn() error {
 		return err
 	}
 	a.res.Done.Add(t.done.together())
-	a.readInBatch += a.mayReadNow() - t.left
+	a.readInBatch += atOnce - t.left
 	a.res.Succeeded = t.path[0]
 	a.res.Responses, a.res.Unread, err = t.response()
 	return err

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base/wire"
-	"keelson/internal/server"
 	"keelson/internal/server/caller"
+	"keelson/internal/state"
 	"keelson/internal/state/auth"
 )
 
@@ -65,7 +65,7 @@ func (i identity) context(ctx context.Context) context.Context {
 	return ctx
 }
 
-// Metadata and Peer implement server.Client.
+// Metadata and Peer implement caller.Client.
 func (i identity) Metadata(key string) (string, bool) {
 	return i.token, key == "token" && i.token != ""
 }
@@ -74,19 +74,23 @@ func (i identity) Peer() *peer.Peer { return i.peer }
 func (c *clientCall) Metadata(key string) (string, bool) { return c.as.Metadata(key) }
 func (c *clientCall) Peer() *peer.Peer                   { return c.as.Peer() }
 
-// Keep implements server.Completion.
+// Keep implements caller.Completion.
 func (c *clientCall) Keep(raw []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.kept = raw
 }
 
-// Flusher implements server.Completion. Each call has its own Flusher, so a response that is never flushed is
+// Flusher implements caller.Completion. Each call has its own Flusher, so a response that is never flushed is
 // never received.
-func (c *clientCall) Flusher() server.Flusher { return c }
+func (c *clientCall) Flusher() caller.Flusher { return c }
 
-// Respond implements server.Completion.
-func (c *clientCall) Respond(msg []byte, large *wire.Frame, err error) {
+// Respond implements caller.Completion.
+func (c *clientCall) Respond(r caller.Response, err error) {
+	var msg []byte
+	if err == nil {
+		msg, err = r.AppendTo(nil)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	cl := c.process.node.c
@@ -97,21 +101,10 @@ func (c *clientCall) Respond(msg []byte, large *wire.Frame, err error) {
 	if !bytes.Equal(c.kept, c.sent) {
 		cl.problem("%s changed a request before responding to it", c.process.node.name)
 	}
-	if large != nil {
-		msg = large.Bytes()
-		defer large.Free()
-	}
-	c.responded, c.resp = true, &callResponse{bytes.Clone(msg), err}
+	c.responded, c.resp = true, &callResponse{msg, err}
 }
 
-// RespondFrom implements server.Completion.
-func (c *clientCall) RespondFrom(src server.RangeSource) {
-	frame, err := wire.ReadFrame(src.Size(), src)
-	src.Close()
-	c.Respond(nil, frame, err)
-}
-
-// Flush implements server.Flusher.
+// Flush implements caller.Flusher.
 func (c *clientCall) Flush() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,107 +136,70 @@ func (c *clientCall) serve(request proto.Message, raw []byte) ([]byte, error) {
 	}
 	switch request.(type) {
 	case *pb.RangeRequest:
-		return c.get(raw)
+		return serveHot(c, raw, &wire.RangeRequest{}, 0, s.Reads.Range)
 	case *pb.PutRequest:
-		return begin(c, raw, &wire.PutRequest{}, int64(len(raw)), s.PutAsync, inFrame(s.Put))
+		return serveHot(c, raw, &wire.PutRequest{}, int64(len(raw)), s.Put)
 	case *pb.DeleteRangeRequest:
-		return begin(c, raw, &wire.DeleteRangeRequest{}, 0, s.DeleteRangeAsync, inFrame(s.DeleteRange))
+		return serveHot(c, raw, &wire.DeleteRangeRequest{}, 0, s.DeleteRange)
 	case *pb.TxnRequest:
-		return c.txn(raw)
+		var r wire.TxnRequest
+		if err := r.UnmarshalWire(raw); err != nil {
+			return nil, err
+		}
+		if state.IsReadOnly(&r) {
+			return serveHot(c, raw, &r, 0, s.Txn)
+		}
+		return serveHot(c, raw, &r, int64(len(raw)), s.Txn)
 	case *pb.LeaseGrantRequest:
-		return begin(c, raw, &wire.LeaseGrantRequest{}, int64(len(raw)), s.LeaseGrantAsync, encoded(s.Leases.LeaseGrant))
+		return serveHot(c, raw, &wire.LeaseGrantRequest{}, int64(len(raw)), s.LeaseGrant)
 	case *pb.LeaseRevokeRequest:
-		return begin(c, raw, &wire.LeaseRevokeRequest{}, 0, s.LeaseRevokeAsync, encoded(s.Leases.LeaseRevoke))
+		return serveHot(c, raw, &wire.LeaseRevokeRequest{}, 0, s.LeaseRevoke)
 	case *pb.CompactionRequest:
 		var r wire.CompactionRequest
 		if err := r.UnmarshalWire(raw); err != nil {
 			return nil, err
 		}
-		return inFrame(func(ctx context.Context, r *wire.CompactionRequest) (*wire.Frame, caller.RangeSource, error) {
-			f, err := s.Compact(ctx, r)
-			return f, nil, err
-		})(c.ctx, &r)
+		f, err := s.Compact(c.ctx, &r)
+		return bytesOf(caller.Response{Frame: f}, err)
 	}
 	panic("sim: no client makes such a call")
 }
 
-func (c *clientCall) get(raw []byte) ([]byte, error) {
-	s := c.process.Server
-	var r wire.RangeRequest
-	if err := r.UnmarshalWire(raw); err != nil {
-		return nil, err
-	}
-	msg, large, ok, err := s.ReadNow(&r, c, nil)
-	if ok {
-		if large != nil {
-			msg = bytes.Clone(large.Bytes())
-			large.Free()
-		}
-		return msg, err
-	}
-	id, ok, err := s.RangeAsync(&r, c)
-	clear(raw)
-	switch {
-	case err != nil:
-		return nil, err
-	case ok:
-		return c.await(id)
-	}
-	if err := r.UnmarshalWire(c.sent); err != nil {
-		return nil, err
-	}
-	return inFrame(s.Range)(c.ctx, &r)
-}
-
-func (c *clientCall) txn(raw []byte) ([]byte, error) {
-	s := c.process.Server
-	var r wire.TxnRequest
-	if err := r.UnmarshalWire(raw); err != nil {
-		return nil, err
-	}
-	for _, ops := range [][]wire.RequestOp{r.Success, r.Failure} {
-		for i := range ops {
-			if ops[i].Range != nil {
-				continue
-			}
-			return begin(c, raw, &r, int64(len(raw)), func(r *wire.TxnRequest, c server.Completion) (uint64, error) {
-				id, _, err := s.TxnAsync(r, c)
-				return id, err
-			}, inFrame(s.Txn))
-		}
-	}
-	if msg, ok, err := s.TxnNow(&r, c, nil); ok {
-		return msg, err
-	}
-	return inFrame(s.Txn)(c.ctx, &r)
-}
-
-// begin starts an asynchronous write and waits for its response. It falls back to a blocking call if the write
-// must first wait for free space or for the client's login to be applied.
-func begin[Q interface{ UnmarshalWire([]byte) error }](c *clientCall, raw []byte, q Q, cost int64,
-	begin func(Q, server.Completion) (uint64, error), blocking func(context.Context, Q) ([]byte, error)) ([]byte, error) {
+// serveHot makes a request without a context, as a connection's reader does, and repeats it with one if it would
+// block. The cost is what the request needs of the space quota.
+func serveHot[Q interface{ UnmarshalWire([]byte) error }](
+	c *clientCall,
+	raw []byte,
+	q Q,
+	cost int64,
+	serve func(*caller.Call, Q) (caller.Response, error),
+) ([]byte, error) {
 	if err := q.UnmarshalWire(raw); err != nil {
 		return nil, err
 	}
 	s := c.process.Server
+	first := &caller.Call{Client: c, Completion: c}
 	if cost == 0 || s.Space.HasSpace(cost) {
-		id, err := begin(q, c)
+		resp, err := serve(first, q)
 		clear(raw)
-		if err == nil {
+		if first.Pending != 0 {
 			s.Submit()
-			return c.await(id)
+			return c.await(first.Pending)
 		}
-		if !errors.Is(err, auth.ErrAhead) {
-			return nil, err
+		if !errors.Is(err, caller.ErrWouldBlock) {
+			return bytesOf(resp, err)
 		}
 	}
-	if err := s.Space.CheckQuota(c.ctx, cost); err != nil {
-		return nil, err
+	if cost > 0 {
+		if err := s.Space.CheckQuota(c.ctx, cost); err != nil {
+			return nil, err
+		}
 	}
 	if err := q.UnmarshalWire(c.sent); err != nil {
 		return nil, err
 	}
-	return blocking(c.ctx, q)
+	second := first.WithContext(c.ctx)
+	return bytesOf(serve(&second, q))
 }
 
 // await waits for the response to an asynchronous request. If the client cancels, Abandon is called as soon as the
@@ -262,29 +218,10 @@ func (c *clientCall) await(id uint64) ([]byte, error) {
 	}
 }
 
-// inFrame wraps a method so that it returns its response as bytes instead of as a frame.
-func inFrame[Q any](
-	method func(context.Context, Q) (*wire.Frame, caller.RangeSource, error),
-) func(context.Context, Q) ([]byte, error) {
-	return func(ctx context.Context, q Q) ([]byte, error) {
-		f, err := caller.Whole(method(ctx, q))
-		if err != nil {
-			return nil, err
-		}
-		defer f.Free()
-		return bytes.Clone(f.Bytes()), nil
+// bytesOf reads and releases a response.
+func bytesOf(r caller.Response, err error) ([]byte, error) {
+	if err != nil {
+		return nil, err
 	}
-}
-
-// encoded wraps a method so that it returns its response in encoded form.
-func encoded[Q any, A proto.Message](
-	method func(context.Context, Q) (A, error),
-) func(context.Context, Q) ([]byte, error) {
-	return func(ctx context.Context, q Q) ([]byte, error) {
-		a, err := method(ctx, q)
-		if err != nil {
-			return nil, err
-		}
-		return proto.Marshal(a)
-	}
+	return r.AppendTo(nil)
 }

@@ -266,6 +266,28 @@ const longTxn = 8 << 10
 // IsLongTxn reports whether a transaction has too many fields to decode it again for a log line.
 func IsLongTxn(b []byte) bool { return len(b) > longTxn && txnShape.countDown(b, longTxn) == 0 }
 
+// DecodedTxnBytes returns an upper estimate of the memory that the decoded form of a transaction needs, not counting b
+// itself. It does not allocate.
+func DecodedTxnBytes(b []byte) int {
+	const messageBytes = 128 // a Compare, or half of an operation, which consists of two messages
+	return messageBytes * txnShape.elements(b, maxDepth)
+}
+
+// elements returns the number of messages in b, including nested messages down to the given depth.
+func (s shape) elements(b []byte, depth int) (n int) {
+	r := reader{b: b}
+	for depth > 0 && r.next() {
+		switch inner := s.of(r.tag); inner {
+		case noMessage:
+		case leafShape:
+			n++
+		default:
+			n += 1 + inner.elements(r.sub, depth-1)
+		}
+	}
+	return n
+}
+
 // countDown returns n minus the number of fields in b, including nested fields. It stops counting at 0.
 func (s shape) countDown(b []byte, n int) int {
 	r := reader{b: b}

@@ -9,12 +9,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"keelson/internal/base"
 	"keelson/internal/base/wire"
 	"keelson/internal/server/caller"
 )
 
-// fakeAsync is the Async of a fakeMember. Submit runs each request on a goroutine.
+// fakeAsync serves the hot requests of a fakeMember. Submit runs each pending request on a goroutine.
 type fakeAsync struct {
 	*fakeMember
 	mu      sync.Mutex
@@ -26,13 +25,25 @@ type fakeAsync struct {
 func (a *fakeAsync) PutReads(*wire.PutRequest) int { return 0 }
 func (a *fakeAsync) TxnReads(*wire.TxnRequest) int { return 0 }
 
-func (a *fakeAsync) begin(
-	c caller.Completion,
+// serveFake runs a method of the fakeMember at once if the call may block, and otherwise leaves the call pending.
+func serveFake[R any, P interface {
+	*R
+	wireRequest
+}](
+	a *fakeAsync,
+	c *caller.Call,
 	raw []byte,
-	run func(ctx context.Context, raw []byte) (*wire.Frame, error),
-) uint64 {
-	own := append([]byte(nil), raw...)
-	c.Keep(own)
+	run func(context.Context, P) (caller.Response, error),
+) (caller.Response, error) {
+	own, r := bytes.Clone(raw), P(new(R))
+	if err := r.UnmarshalWire(own); err != nil {
+		return caller.Response{}, err
+	}
+	if c.MayBlock() {
+		return run(c.Context, r)
+	}
+	to := c.Completion
+	to.Keep(own)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.cancel == nil {
@@ -42,15 +53,14 @@ func (a *fakeAsync) begin(
 	ctx, cancel := context.WithCancelCause(context.Background())
 	a.cancel[a.last] = cancel
 	a.started = append(a.started, func() {
-		f, err := run(ctx, own)
-		if err != nil {
-			f = nil
-		}
-		c.Respond(nil, f, err)
-		c.Flusher().Flush()
+		f, err := caller.Whole(run(ctx, r))
+		flusher := to.Flusher()
+		to.Respond(caller.Response{Frame: f}, err)
+		flusher.Flush()
 		cancel(nil)
 	})
-	return a.last
+	c.Pending = a.last
+	return caller.Response{}, nil
 }
 
 func (a *fakeAsync) Submit() {
@@ -68,14 +78,6 @@ func (a *fakeAsync) Abandon(id uint64, cause error) {
 	a.cancel[id](cause)
 }
 
-func (a *fakeAsync) ReadNow(*wire.RangeRequest, caller.Client, []byte) ([]byte, *wire.Frame, bool, error) {
-	return nil, nil, false, nil
-}
-
-func (a *fakeAsync) TxnNow(*wire.TxnRequest, caller.Client, []byte) ([]byte, bool, error) {
-	return nil, false, nil
-}
-
 type frameSource struct {
 	*bytes.Reader
 	resp []byte
@@ -85,61 +87,31 @@ func (s *frameSource) Size() int    { return len(s.resp) }
 func (s *frameSource) Count() int64 { return int64(wire.Number(s.resp, 4)) }
 func (s *frameSource) Close()       {}
 
-func (a *fakeAsync) RangeAsync(r *wire.RangeRequest, c caller.Completion) (uint64, bool, error) {
-	if r.Serializable {
-		return 0, false, nil
+func (a *fakeAsync) Range(c *caller.Call, r *wire.RangeRequest) (caller.Response, error) {
+	if r.Serializable && !c.MayBlock() {
+		return caller.Response{}, caller.ErrWouldBlock
 	}
-	return a.begin(c, r.Raw, func(ctx context.Context, raw []byte) (*wire.Frame, error) {
-		var r wire.RangeRequest
-		_ = r.UnmarshalWire(raw) // these bytes were decoded successfully before
-		return caller.Whole(a.Range(ctx, &r))
-	}), true, nil
+	return serveFake(a, c, r.Raw, a.fakeMember.Range)
 }
 
-func (a *fakeAsync) PutAsync(r *wire.PutRequest, c caller.Completion) (uint64, error) {
-	return a.begin(c, r.Raw, func(ctx context.Context, raw []byte) (*wire.Frame, error) {
-		var r wire.PutRequest
-		_ = r.UnmarshalWire(raw)
-		return caller.Whole(a.Put(ctx, &r))
-	}), nil
+func (a *fakeAsync) Put(c *caller.Call, r *wire.PutRequest) (caller.Response, error) {
+	return serveFake(a, c, r.Raw, a.fakeMember.Put)
 }
 
-func (a *fakeAsync) DeleteRangeAsync(r *wire.DeleteRangeRequest, c caller.Completion) (uint64, error) {
-	return a.begin(c, r.Raw, func(ctx context.Context, raw []byte) (*wire.Frame, error) {
-		var r wire.DeleteRangeRequest
-		_ = r.UnmarshalWire(raw)
-		return caller.Whole(a.DeleteRange(ctx, &r))
-	}), nil
+func (a *fakeAsync) DeleteRange(c *caller.Call, r *wire.DeleteRangeRequest) (caller.Response, error) {
+	return serveFake(a, c, r.Raw, a.fakeMember.DeleteRange)
 }
 
-func (a *fakeAsync) TxnAsync(r *wire.TxnRequest, c caller.Completion) (uint64, bool, error) {
-	return a.begin(c, r.Raw, func(ctx context.Context, raw []byte) (*wire.Frame, error) {
-		var r wire.TxnRequest
-		_ = r.UnmarshalWire(raw)
-		return caller.Whole(a.Txn(ctx, &r))
-	}), true, nil
+func (a *fakeAsync) Txn(c *caller.Call, r *wire.TxnRequest) (caller.Response, error) {
+	return serveFake(a, c, r.Raw, a.fakeMember.Txn)
 }
 
-func (a *fakeAsync) LeaseGrantAsync(r *wire.LeaseGrantRequest, c caller.Completion) (uint64, error) {
-	return a.begin(c, r.Raw, func(ctx context.Context, raw []byte) (*wire.Frame, error) {
-		var r wire.LeaseGrantRequest
-		_ = r.UnmarshalWire(raw)
-		resp, err := a.LeaseGrant(ctx, &r)
-		return wire.NewLeaseGrantResponse(
-			wire.ResponseHeader{MemberID: resp.Header.MemberId},
-			base.LeaseID(resp.ID),
-			resp.TTL,
-		), err
-	}), nil
+func (a *fakeAsync) LeaseGrant(c *caller.Call, r *wire.LeaseGrantRequest) (caller.Response, error) {
+	return serveFake(a, c, r.Raw, a.fakeMember.LeaseGrant)
 }
 
-func (a *fakeAsync) LeaseRevokeAsync(r *wire.LeaseRevokeRequest, c caller.Completion) (uint64, error) {
-	return a.begin(c, r.Raw, func(ctx context.Context, raw []byte) (*wire.Frame, error) {
-		var r wire.LeaseRevokeRequest
-		_ = r.UnmarshalWire(raw)
-		_, err := a.LeaseRevoke(ctx, &r)
-		return wire.NewPutResponse(wire.ResponseHeader{}, nil), err
-	}), nil
+func (a *fakeAsync) LeaseRevoke(c *caller.Call, r *wire.LeaseRevokeRequest) (caller.Response, error) {
+	return serveFake(a, c, r.Raw, a.fakeMember.LeaseRevoke)
 }
 
 // costlyMember holds writes until the test responds to them. Each write reads 8 MiB of stored values.
@@ -152,15 +124,15 @@ type costlyMember struct {
 func (m *costlyMember) PutReads(*wire.PutRequest) int { return 8 << 20 }
 func (m *costlyMember) TxnReads(*wire.TxnRequest) int { return 8 << 20 }
 
-func (m *costlyMember) PutAsync(_ *wire.PutRequest, c caller.Completion) (uint64, error) {
+func (m *costlyMember) Put(c *caller.Call, _ *wire.PutRequest) (caller.Response, error) {
 	m.running.Add(1)
-	m.begun <- c
-	return 1, nil
+	m.begun <- c.Completion
+	c.Pending = 1
+	return caller.Response{}, nil
 }
 
-func (m *costlyMember) TxnAsync(_ *wire.TxnRequest, c caller.Completion) (uint64, bool, error) {
-	id, err := m.PutAsync(nil, c)
-	return id, true, err
+func (m *costlyMember) Txn(c *caller.Call, _ *wire.TxnRequest) (caller.Response, error) {
+	return m.Put(c, nil)
 }
 
 // TestCostlyWritesWait checks that a client can have only a few writes in flight if they make the member
@@ -191,8 +163,9 @@ func TestCostlyWritesWait(t *testing.T) {
 			t.Errorf("%d writes ran at once, want at most %d", n, atOnce)
 		}
 		m.running.Add(-1)
-		c.Respond(nil, nil, nil)
-		c.Flusher().Flush()
+		flusher := c.Flusher()
+		c.Respond(caller.Response{}, nil)
+		flusher.Flush()
 	}
 	for range calls {
 		if err := <-errs; err != nil {

@@ -12,7 +12,7 @@ import (
 
 // registerAuth adds the methods of etcdserverpb.Auth. Apart from Authenticate, the methods differ only in their
 // kind and in the fields of the response.
-func registerAuth(s *service, a Auth, lists *lists) {
+func registerAuth(s *service, a Auth) {
 	unary(s, "Authenticate", a.Authenticate)
 	authMethod[pb.AuthEnableRequest](s, a, "AuthEnable", wire.KindAuthEnable,
 		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthEnableResponse{Header: h} })
@@ -25,11 +25,11 @@ func registerAuth(s *service, a Auth, lists *lists) {
 
 	authMethod[pb.AuthUserAddRequest](s, a, "UserAdd", wire.KindAuthUserAdd,
 		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthUserAddResponse{Header: h} })
-	unary(s, "UserGet", listing(lists, authCall[pb.AuthUserGetRequest](a, wire.KindAuthUserGet,
+	unary(s, "UserGet", listing(authCall[pb.AuthUserGetRequest](a, wire.KindAuthUserGet,
 		func(h *pb.ResponseHeader, r *state.AuthResult) any {
 			return &pb.AuthUserGetResponse{Header: h, Roles: r.Names}
 		})))
-	unary(s, "UserList", listing(lists, authCall[pb.AuthUserListRequest](a, wire.KindAuthUserList,
+	unary(s, "UserList", listing(authCall[pb.AuthUserListRequest](a, wire.KindAuthUserList,
 		func(h *pb.ResponseHeader, r *state.AuthResult) any {
 			return &pb.AuthUserListResponse{Header: h, Users: r.Names}
 		})))
@@ -46,11 +46,11 @@ func registerAuth(s *service, a Auth, lists *lists) {
 
 	authMethod[pb.AuthRoleAddRequest](s, a, "RoleAdd", wire.KindAuthRoleAdd,
 		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthRoleAddResponse{Header: h} })
-	unary(s, "RoleGet", listing(lists, authCall[pb.AuthRoleGetRequest](a, wire.KindAuthRoleGet,
+	unary(s, "RoleGet", listing(authCall[pb.AuthRoleGetRequest](a, wire.KindAuthRoleGet,
 		func(h *pb.ResponseHeader, r *state.AuthResult) any {
 			return &pb.AuthRoleGetResponse{Header: h, Perm: r.Permissions}
 		})))
-	unary(s, "RoleList", listing(lists, authCall[pb.AuthRoleListRequest](a, wire.KindAuthRoleList,
+	unary(s, "RoleList", listing(authCall[pb.AuthRoleListRequest](a, wire.KindAuthRoleList,
 		func(h *pb.ResponseHeader, r *state.AuthResult) any {
 			return &pb.AuthRoleListResponse{Header: h, Roles: r.Names}
 		})))

@@ -30,23 +30,25 @@ type promptMember struct {
 	kvs  [][]byte
 }
 
-func (m *promptMember) PutAsync(_ *wire.PutRequest, c caller.Completion) (uint64, error) {
-	m.puts = append(m.puts, c)
-	return 1, nil
+func (m *promptMember) Put(c *caller.Call, _ *wire.PutRequest) (caller.Response, error) {
+	m.puts = append(m.puts, c.Completion)
+	c.Pending = 1
+	return caller.Response{}, nil
 }
 
 func (m *promptMember) Submit() {
 	resp := wire.AppendPutResponse(nil, m.Header(), nil)
 	for _, c := range m.puts {
 		flusher := c.Flusher()
-		c.Respond(resp, nil, nil)
+		c.Respond(caller.Response{Bytes: resp}, nil)
 		flusher.Flush()
 	}
 	m.puts = m.puts[:0]
 }
 
-func (m *promptMember) ReadNow(_ *wire.RangeRequest, _ caller.Client, dst []byte) ([]byte, *wire.Frame, bool, error) {
-	return wire.AppendRangeResponse(dst, m.Header(), m.kvs, false, 1), nil, true, nil
+func (m *promptMember) Range(c *caller.Call, _ *wire.RangeRequest) (caller.Response, error) {
+	c.Scratch = wire.AppendRangeResponse(c.Scratch[:0], m.Header(), m.kvs, false, 1)
+	return caller.Response{Bytes: c.Scratch}, nil
 }
 
 // calls is a fake connection on which the client has already sent all of its calls.
@@ -118,10 +120,11 @@ func promptServer(account func() grpcserver.Account) *grpcserver.Server {
 	d := m.deps(nil)
 	d.User = func(caller.Client) string { return "" }
 	d.Slow.Limit = time.Second
-	d.Async = &promptMember{
+	prompt := &promptMember{
 		fakeAsync: &fakeAsync{fakeMember: m},
 		kvs:       [][]byte{wire.AppendKeyValue(nil, []byte("k"), 1, 1, 1, make([]byte, 16), 0)},
 	}
+	d.KV, d.Reads = prompt, prompt
 	srv := grpcserver.New(
 		grpcserver.Config{Clock: clock.Real{}, Logger: zap.NewNop(), Codec: NewCodec(nil), Account: account},
 	)

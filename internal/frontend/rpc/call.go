@@ -11,39 +11,37 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"keelson/internal/base/lockorder"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/server/admission"
 	"keelson/internal/server/caller"
-	"keelson/internal/state/auth"
+	"keelson/internal/state"
 	"keelson/internal/telemetry/traffic"
 )
 
-// Hot unary methods run on the reader goroutine of their connection and must not block there. A
-// call is served in one of three ways:
+// Each hot unary method is one function that takes a caller.Call. A call from the network first runs that function
+// on the reader goroutine of its connection, where it must not block. It ends in one of three ways:
 //
-//	now       the response is ready at once. It is written together with the responses to the
-//	          other requests from the same socket read
-//	async     the server responds later, to many calls together (see replyBatch)
-//	blocking  the call may block or take long: it gets a goroutine
+//	a response      which is written together with the responses to the other requests from the same socket read
+//	pending         the server responds later, to many calls together (see replyBatch)
+//	ErrWouldBlock   the same function runs again on a goroutine, with a context
 //
-// The checks, their order, the counters and the log lines are the same as in method.go.
+// A local call has a goroutine already, so it starts with the last of these. The checks, their order, the counters and
+// the log lines are the same as in method.go.
 
 // hotMethods is shared by the hot methods of all services.
 type hotMethods struct {
 	gate    *gate
-	async   Async
+	kv      KV
 	slow    slowLog
 	replies replyBatch
-	scratch sync.Pool // of *scratch
 
 	maxTxnOps int
 }
 
 func newHotMethods(g *gate, d Deps) *hotMethods {
-	h := &hotMethods{gate: g, async: d.Async, slow: newSlowLog(d.Slow), maxTxnOps: d.MaxTxnOps}
-	h.scratch.New = func() any { return new(scratch) }
-	return h
+	return &hotMethods{gate: g, kv: d.KV, slow: newSlowLog(d.Slow), maxTxnOps: d.MaxTxnOps}
 }
 
 // unmarshal decodes a request. It stops early at lists so long that checkTxn will reject them.
@@ -56,58 +54,56 @@ func (h *hotMethods) unmarshal(r wireRequest, raw []byte) error {
 
 // hotMethod is one hot method.
 type hotMethod struct {
-	name     string
-	kind     traffic.Kind
-	observer MethodObserver
-	serve    func(*call, *scratch)
-	decode   func(raw []byte) (any, error)
-	blocking func(ctx context.Context, raw []byte) (*wire.Frame, caller.RangeSource, error)
+	name       string
+	kind       traffic.Kind
+	observer   MethodObserver
+	newRequest func() wireRequest
+	serve      func(*caller.Call, wireRequest) (caller.Response, error)
+	scratch    sync.Pool // of *scratch
 }
 
-// handle adds a hot method. The serve function runs on the connection's reader. The blocking function serves
-// the same method on a separate goroutine, where it may block.
+// handle adds a hot method to the server t and to the local tables.
 func handle[R any, P interface {
 	*R
 	wireRequest
-}](l *Local, t *grpcserver.Server, service, name string, serve func(*call, *scratch),
-	blocking func(context.Context, P) (*wire.Frame, caller.RangeSource, error)) {
+}](l *Local, t *grpcserver.Server, service, name string, serve func(*caller.Call, P) (caller.Response, error)) {
 	h := l.hot
 	m := &hotMethod{
-		name:     "/" + service + "/" + name,
-		kind:     kindOf(name),
-		observer: h.gate.observer.Method(service, name, Unary),
-		serve:    serve,
+		name:       "/" + service + "/" + name,
+		kind:       kindOf(name),
+		observer:   h.gate.observer.Method(service, name, Unary),
+		newRequest: func() wireRequest { return P(new(R)) },
+		serve:      func(c *caller.Call, r wireRequest) (caller.Response, error) { return serve(c, r.(P)) },
 	}
-	m.decode = func(raw []byte) (any, error) {
-		r := P(new(R))
-		return r, h.unmarshal(r, raw)
-	}
-	m.blocking = func(ctx context.Context, raw []byte) (*wire.Frame, caller.RangeSource, error) {
-		r := P(new(R))
-		if err := h.unmarshal(r, raw); err != nil {
-			return nil, nil, err
-		}
-		return blocking(ctx, r)
-	}
+	m.scratch.New = func() any { return &scratch{request: m.newRequest()} }
 	l.hotMethods[m.name] = m
-	t.HandleUnary(m.name, func(c *grpcserver.Call) { h.run(h.callOf(c, m)) })
+	t.HandleUnary(m.name, func(c *grpcserver.Call) {
+		x := h.callOf(c, m)
+		x.begin()
+		x.run(caller.Call{Client: c, Completion: x, Memory: c.Memory()})
+	})
 }
 
-// scratch is the memory that a handler reuses: requests, which alias the message, and a buffer for
-// the response.
+// scratch is the memory that the calls of a method reuse.
 type scratch struct {
-	rng wire.RangeRequest
-	put wire.PutRequest
-	del wire.DeleteRangeRequest
-	txn wire.TxnRequest
-	out []byte
-
-	grant  wire.LeaseGrantRequest
-	revoke wire.LeaseRevokeRequest
+	request wireRequest // aliases the message
+	call    caller.Call
+	out     []byte // becomes call.Scratch
 }
 
 // keepScratchBytes is the size of the largest buffer that is kept for reuse.
 const keepScratchBytes = 64 << 10
+
+// recycle returns s to the pool, without the references that would keep a request or its client alive.
+func (m *hotMethod) recycle(s *scratch) {
+	s.out = s.call.Scratch
+	if cap(s.out) > keepScratchBytes {
+		s.out = nil
+	}
+	s.call = caller.Call{}
+	_ = s.request.UnmarshalWire(nil) // an empty message is valid
+	m.scratch.Put(s)
+}
 
 // replyBatch collects responses until Flush. Several goroutines may add responses at the same time. One of them may
 // hold the raft lock, so a goroutine that holds mu must not propose (docs/internals/locks.md).
@@ -116,13 +112,14 @@ type replyBatch struct {
 	replies grpcserver.Replies
 }
 
-func (l *replyBatch) reply(c *grpcserver.Call, msg []byte, large *wire.Frame) {
+// reply adds a response that is not a source.
+func (l *replyBatch) reply(c *grpcserver.Call, r caller.Response) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if large == nil {
-		l.replies.Reply(c, msg)
+	if r.Frame == nil {
+		l.replies.Reply(c, r.Bytes)
 	} else {
-		l.replies.ReplyBuffer(c, large.Buffer())
+		l.replies.ReplyBuffer(c, r.Frame.Buffer())
 	}
 }
 
@@ -139,125 +136,196 @@ func (l *replyBatch) Flush() {
 	l.mu.Unlock()
 }
 
-// exchange carries the request of a hot call and its response. It is a *grpcserver.Call or a *localCall.
+// exchange carries the request of a hot call and its response. It is a remoteCall or a *localCall. The methods are
+// those of grpcserver.Call.
 type exchange interface {
-	caller.Client
 	Context() context.Context
 	Message() []byte
 	Account() grpcserver.Account
 	RemoteAddr() net.Addr
+	SetReadOnly()
+	Charge(bytes int)
 	SetTrailer(metadata.MD)
-	Go(func(context.Context))
-	Reply(msg []byte)
 	Fail(err error)
+	ReplyFrom(size int, src caller.RangeSource, onStart func()) error
+	// reply responds with a response that is not a source.
+	reply(r caller.Response)
 }
 
-// call is a unary call. For an asynchronous call it also serves as the Completion. It is attached to a
-// grpcserver.Call and reused with that Call.
+// remoteCall is the exchange of a call from the network.
+type remoteCall struct{ *grpcserver.Call }
+
+func (c remoteCall) ReplyFrom(size int, src caller.RangeSource, onStart func()) error {
+	return c.Call.ReplyFrom(size, src, onStart)
+}
+
+func (c remoteCall) reply(r caller.Response) {
+	if r.Frame == nil {
+		c.Reply(r.Bytes)
+	} else {
+		c.ReplyBuffer(r.Frame.Buffer())
+	}
+}
+
+// call is a hot call. It is also the Completion of a pending request. The call of a grpcserver.Call is attached to that
+// Call and reused with it.
 type call struct {
 	exchange
-	remote  *grpcserver.Call // the exchange, or nil for a local call
-	hot     *hotMethods
-	abandon func(cause error) // calls Abandon for the asynchronous request; allocated once
-	method  *hotMethod
-	trace   Trace
-	started time.Time // according to the observer's clock
-	arrived time.Time
-	agreed  time.Time // see caller.Timed
-	kept    []byte    // the encoded request, or nil if Message still holds it
-	id      uint64    // ID of the asynchronous request
-	kind    traffic.Kind
-	account *traffic.Conn // nil if traffic is not counted
+	remote   *grpcserver.Call // nil for a local call, which is never pending and never lacks a goroutine
+	pending  *pendingRequest  // allocated once
+	hot      *hotMethods
+	method   *hotMethod
+	trace    Trace
+	admitted bool      // the call has passed the gate
+	started  time.Time // according to the observer's clock
+	arrived  time.Time
+	agreed   time.Time // see caller.Timed
+	kept     []byte    // the encoded request, or nil if Message still holds it
+	kind     traffic.Kind
+	account  *traffic.Conn // nil if traffic is not counted
+}
+
+// pendingRequest lets a client abandon its pending request. It is not part of the call, because the handler sets
+// the ID while another goroutine may already be responding.
+type pendingRequest struct {
+	id      uint64
+	abandon func(cause error)
 }
 
 // callOf returns the call that is attached to c.
 func (h *hotMethods) callOf(c *grpcserver.Call, m *hotMethod) *call {
 	x, ok := c.Attached().(*call)
 	if !ok || x.hot != h {
-		x = &call{hot: h}
-		x.abandon = func(cause error) { h.async.Abandon(x.id, cause) }
+		p := new(pendingRequest)
+		p.abandon = func(cause error) { h.kv.Abandon(p.id, cause) }
+		x = &call{pending: p}
 		c.Attach(x)
 	}
-	*x = call{exchange: c, remote: c, hot: h, abandon: x.abandon, method: m, kind: m.kind}
+	*x = call{exchange: remoteCall{c}, remote: c, pending: x.pending, hot: h, method: m, kind: m.kind}
 	return x
 }
 
-// run serves a call.
-func (h *hotMethods) run(x *call) {
-	m := x.method
-	h.gate.observer.BytesReceived(len(x.Message()))
-	x.trace = h.gate.trace(x.Context, m.name)
-	s := h.scratch.Get().(*scratch)
-	m.serve(x, s)
-	if cap(s.out) > keepScratchBytes {
-		s.out = nil
-	}
-	h.scratch.Put(s)
+// begin records the arrival of a call.
+func (x *call) begin() {
+	x.hot.gate.observer.BytesReceived(len(x.Message()))
+	x.trace = x.hot.gate.trace(x.Context, x.method.name)
 }
 
-// admit decodes the request into r and checks it at the gate. If it returns false, it has already
-// responded with an error.
-func (x *call) admit(r wireRequest) bool {
-	if err := x.hot.unmarshal(r, x.Message()); err != nil {
-		err = unaryDecodeError(err)
-		x.trace.End(err)
-		x.Fail(err)
+// run serves a call. If c has no context, it may arrange to be called a second time with one.
+func (x *call) run(c caller.Call) {
+	m := x.method // x may be reused once the response is sent
+	s := m.scratch.Get().(*scratch)
+	defer m.recycle(s)
+	s.call = c
+	s.call.Scratch = s.out
+	decoded, err := x.reserveDecoded(&s.call)
+	defer decoded.Close()
+	var resp caller.Response
+	if err == nil {
+		if !x.admit(s.request, s.call.Client) {
+			return
+		}
+		resp, err = m.serve(&s.call, s.request)
+	}
+	switch {
+	case s.call.Pending != 0:
+		x.pending.id = s.call.Pending
+		x.remote.OnAbandon(x.pending.abandon)
+	case errors.Is(err, caller.ErrWouldBlock):
+		x.runOnGoroutine(s.call)
+	case !x.admitted: // the call ended while it waited for memory
+		x.failEarly(toStatus(err).Err())
+	default:
+		x.respond(nil, resp, err)
+	}
+}
+
+// runOnGoroutine repeats a call that would have blocked, with a copy of the request.
+func (x *call) runOnGoroutine(first caller.Call) {
+	x.kept = append([]byte{}, x.Message()...)
+	x.remote.Go(func(ctx context.Context) { x.run(first.WithContext(caller.WithTimed(ctx, x))) })
+}
+
+// reserveDecoded reserves the memory for the decoded form of a transaction, which can be 60 times larger than the
+// request. On a connection's reader it reserves nothing, because the decoded form is dropped at once, but it
+// returns caller.ErrWouldBlock for a long transaction. The reservation may be nil.
+func (x *call) reserveDecoded(c *caller.Call) (*memory.Reservation, error) {
+	switch {
+	case x.kind != traffic.Txn:
+		return nil, nil
+	case !c.MayBlock() && wire.IsLongTxn(x.raw()):
+		return nil, caller.ErrWouldBlock
+	case !c.MayBlock():
+		return nil, nil
+	}
+	bytes := wire.DecodedTxnBytes(x.raw())
+	if bytes <= caller.SmallResponse {
+		return nil, nil
+	}
+	var r *memory.Reservation
+	c.Context, r = caller.WithReservation(c.Context, memory.Requests)
+	return r, caller.Hold(c.Context, bytes)
+}
+
+// admit decodes the request into r and, unless it has done so before, checks the call at the gate. If it returns false,
+// it has already responded with an error.
+func (x *call) admit(r wireRequest, from caller.Client) bool {
+	if err := x.hot.unmarshal(r, x.raw()); err != nil {
+		x.failEarly(unaryDecodeError(err))
 		return false
+	}
+	if x.admitted {
+		return true
 	}
 	x.trace.Request(r)
 	x.arrived = x.hot.slow.Clock.Now()
-	if _, err := x.hot.gate.admit(x.exchange, Unary, x.hot.gate.learnerServes(r)); err != nil {
+	if _, err := x.hot.gate.admit(from, Unary, x.hot.gate.learnerServes(r)); err != nil {
 		x.log(func(req any) callStats { return measure(req, nil) })
-		err = toStatus(err).Err()
-		x.trace.End(err)
-		x.Fail(err)
+		x.failEarly(toStatus(err).Err())
 		return false
 	}
-	x.account = x.hot.gate.account(x.Account(), x)
+	x.admitted = true
+	x.account = x.hot.gate.account(x.Account(), from)
 	x.started = x.method.observer.Started()
 	x.method.observer.Received()
+	x.classify(r)
 	return true
+}
+
+// classify tells the transport whether a request is safe to retry, and whether it costs more than its length suggests.
+func (x *call) classify(r wireRequest) {
+	switch r := r.(type) {
+	case *wire.RangeRequest:
+		x.SetReadOnly()
+		if len(r.RangeEnd) > 0 {
+			x.kind = traffic.List
+		}
+	case *wire.PutRequest:
+		if r.IgnoreValue {
+			x.Charge(x.hot.kv.PutReads(r))
+		}
+	case *wire.TxnRequest:
+		if state.IsReadOnly(r) {
+			x.SetReadOnly()
+		}
+		if n := x.hot.kv.TxnReads(r); n > 0 {
+			x.Charge(n)
+		}
+	}
+}
+
+// failEarly ends a call that has not passed the gate, and that the method's observer therefore does not count.
+func (x *call) failEarly(status error) {
+	x.kept = nil
+	x.trace.End(status)
+	x.Fail(status)
 }
 
 // Keep implements caller.Completion.
 func (x *call) Keep(raw []byte) { x.kept = raw }
 
-// accepted handles the result of submitting an asynchronous request. An error fails the call, unless
-// it means that the server has not applied the client's login yet, in which case the call has to block.
-func (x *call) accepted(id uint64, err error) {
-	switch {
-	case err == nil:
-		x.id = id
-		if x.remote != nil {
-			x.remote.OnAbandon(x.abandon)
-		}
-	case errors.Is(err, auth.ErrAhead):
-		x.block()
-	default:
-		x.reject(err)
-	}
-}
-
-// block runs the call on a goroutine, with a copy of the request.
-func (x *call) block() {
-	raw := append([]byte(nil), x.Message()...)
-	x.kept = raw
-	x.Go(func(ctx context.Context) {
-		f, src, err := x.method.blocking(caller.WithTimed(ctx, x), raw)
-		if src == nil {
-			x.respond(nil, nil, f, err)
-			return
-		}
-		x.RespondFrom(src)
-	})
-}
-
-func (x *call) reject(err error) { x.respond(nil, nil, nil, err) }
-
 // Respond implements caller.Completion.
-func (x *call) Respond(msg []byte, large *wire.Frame, err error) {
-	x.respond(&x.hot.replies, msg, large, err)
-}
+func (x *call) Respond(r caller.Response, err error) { x.respond(&x.hot.replies, r, err) }
 
 // Flusher implements caller.Completion.
 func (x *call) Flusher() caller.Flusher { return &x.hot.replies }
@@ -265,15 +333,17 @@ func (x *call) Flusher() caller.Flusher { return &x.hot.replies }
 // reasonTrailer is the trailer that says why package admission rejected a call.
 const reasonTrailer = "keelson-reason"
 
-// respond ends the call. If l is not nil, the response is sent by l's next Flush. Work that grows with the
-// response is done before l is locked, because all asynchronous calls share l.
-func (x *call) respond(l *replyBatch, msg []byte, large *wire.Frame, err error) {
-	o := x.method.observer
-	if large != nil {
-		msg = large.Bytes()
-	}
-	if err != nil {
-		msg = nil
+// respond ends the call. If l is not nil, a response that is not a source is sent by l's next Flush. Work that grows
+// with the response is done before l is locked, because all pending calls share l.
+func (x *call) respond(l *replyBatch, r caller.Response, err error) {
+	var msg []byte
+	switch {
+	case err != nil:
+	case r.Source != nil:
+		x.respondFrom(r.Source)
+		return
+	default:
+		msg = r.Encoded()
 	}
 	measured := func(req any) callStats { return measure(req, msg) }
 	took := x.log(measured)
@@ -281,31 +351,31 @@ func (x *call) respond(l *replyBatch, msg []byte, large *wire.Frame, err error) 
 	x.keepSlow(measured, took, 0)
 	x.kept = nil
 	if err != nil {
-		if why, ok := errors.AsType[*admission.Rejection](err); ok {
-			x.SetTrailer(metadata.Pairs(reasonTrailer, why.Text))
-		}
-		st := toStatus(err)
-		err = st.Err()
-		o.Handled(st.Code(), x.started)
-		x.trace.End(err)
-		if l == nil || x.remote == nil {
-			x.Fail(err)
-		} else {
-			l.fail(x.remote, err)
-		}
+		x.fail(l, err)
 		return
 	}
 	x.trace.Response(msg)
 	x.sent(len(msg))
-	switch {
-	case x.remote == nil && large != nil:
-		x.exchange.(*localCall).end(caller.Response{Frame: large}, nil)
-	case x.remote != nil && l != nil:
-		l.reply(x.remote, msg, large)
-	case large == nil:
-		x.Reply(msg)
-	default:
-		x.remote.ReplyBuffer(large.Buffer())
+	if l == nil {
+		x.reply(r)
+	} else {
+		l.reply(x.remote, r)
+	}
+}
+
+// fail counts a call as failed and sends its status.
+func (x *call) fail(l *replyBatch, err error) {
+	if why, ok := errors.AsType[*admission.Rejection](err); ok {
+		x.SetTrailer(metadata.Pairs(reasonTrailer, why.Text))
+	}
+	st := toStatus(err)
+	err = st.Err()
+	x.method.observer.Handled(st.Code(), x.started)
+	x.trace.End(err)
+	if l == nil {
+		x.Fail(err)
+	} else {
+		l.fail(x.remote, err)
 	}
 }
 
@@ -317,8 +387,8 @@ func (x *call) sent(bytes int) {
 	x.trace.End(nil)
 }
 
-// RespondFrom implements caller.Completion. The call's logged duration ends when sending of the response begins.
-func (x *call) RespondFrom(src caller.RangeSource) {
+// respondFrom sends a source. The call's logged duration ends when sending of the response begins.
+func (x *call) respondFrom(src caller.RangeSource) {
 	size, count := src.Size(), src.Count()
 	after := *x // x is reused once the response is sent, so keep a copy of this call's fields
 	measured := func(req any) callStats {
@@ -327,19 +397,14 @@ func (x *call) RespondFrom(src caller.RangeSource) {
 		return st
 	}
 	var took time.Duration
-	onStart := func() {
+	err := x.ReplyFrom(size, src, func() {
 		took = x.log(measured)
 		x.count(nil, size, count, took)
+		x.kept = nil
 		x.sent(size)
-	}
-	if x.remote == nil {
-		onStart()
-		x.keepSlow(measured, took, 0)
-		x.exchange.(*localCall).end(caller.Response{Source: src}, nil)
-		return
-	}
-	if err := x.remote.ReplyFrom(size, src, onStart); err != nil {
-		x.reject(err)
+	})
+	if err != nil {
+		x.respond(nil, caller.Response{}, err)
 		return
 	}
 	total := after.hot.slow.Clock.Now().Sub(after.arrived)
@@ -372,8 +437,8 @@ func (x *call) request() any {
 	if x.kind == traffic.Txn && wire.IsLongTxn(x.raw()) {
 		return undecoded(x.raw())
 	}
-	r, err := x.method.decode(x.raw())
-	if err != nil {
+	r := x.method.newRequest()
+	if err := x.hot.unmarshal(r, x.raw()); err != nil {
 		return nil
 	}
 	return r

@@ -27,7 +27,7 @@ import (
 // Deps are the dependencies of the services.
 type Deps struct {
 	KV          KV
-	Async       Async // hot requests
+	Reads       Reads
 	Lease       Lease
 	Watch       Watch
 	Cluster     Cluster
@@ -53,43 +53,34 @@ type Deps struct {
 	LimitWatch func(c caller.Client, keys base.KeyRange) (release func(), reason string)
 }
 
-// Async serves hot requests without starting a goroutine for each request. Its methods do not block and do not keep
-// the request. Package server has the details in async.go.
-type Async interface {
-	ReadNow(r *wire.RangeRequest, c caller.Client, dst []byte) (msg []byte, large *wire.Frame, ok bool, err error)
-	TxnNow(r *wire.TxnRequest, c caller.Client, dst []byte) (msg []byte, ok bool, err error)
-	RangeAsync(r *wire.RangeRequest, c caller.Completion) (id uint64, ok bool, err error)
-	PutAsync(r *wire.PutRequest, c caller.Completion) (id uint64, err error)
-	DeleteRangeAsync(r *wire.DeleteRangeRequest, c caller.Completion) (id uint64, err error)
-	TxnAsync(r *wire.TxnRequest, c caller.Completion) (id uint64, ok bool, err error)
-	LeaseGrantAsync(r *wire.LeaseGrantRequest, c caller.Completion) (id uint64, err error)
-	LeaseRevokeAsync(r *wire.LeaseRevokeRequest, c caller.Completion) (id uint64, err error)
+// Reads serves ranges. Package rpc has checked the rules that need no state. The server checks permissions and
+// consistency.
+type Reads interface {
+	Range(*caller.Call, *wire.RangeRequest) (caller.Response, error)
+	// RangeStream calls the send function for each message, from one goroutine. If that function returns an
+	// error, the stream ends with the error. The send function closes the message.
+	RangeStream(ctx context.Context, r *wire.RangeRequest, send func(caller.RangeSource) error) error
+}
+
+// KV serves the other hot requests, and compactions. See caller.Call for the ways in which a hot request can end.
+type KV interface {
+	Put(*caller.Call, *wire.PutRequest) (caller.Response, error)
+	DeleteRange(*caller.Call, *wire.DeleteRangeRequest) (caller.Response, error)
+	Txn(*caller.Call, *wire.TxnRequest) (caller.Response, error)
+	LeaseGrant(*caller.Call, *wire.LeaseGrantRequest) (caller.Response, error)
+	LeaseRevoke(*caller.Call, *wire.LeaseRevokeRequest) (caller.Response, error)
+	Compact(context.Context, *wire.CompactionRequest) (*wire.Frame, error)
 	// PutReads and TxnReads return how many bytes of stored values a request reads while it is
-	// applied, which may be far more than the size of the request itself.
+	// applied, which may be far more than the size of the request itself. They do not block.
 	PutReads(r *wire.PutRequest) int
 	TxnReads(r *wire.TxnRequest) int
+	// Submit starts the pending writes. Abandon ends the wait for a pending read or write. They do not block.
 	Submit()
 	Abandon(id uint64, cause error)
 }
 
-// KV serves etcdserverpb.KV. Its methods may block. Package rpc has checked the rules that need no
-// state. The server checks permissions and consistency.
-type KV interface {
-	// The response is a frame, or a source if it is large.
-	Range(context.Context, *wire.RangeRequest) (*wire.Frame, caller.RangeSource, error)
-	Put(context.Context, *wire.PutRequest) (*wire.Frame, caller.RangeSource, error)
-	DeleteRange(context.Context, *wire.DeleteRangeRequest) (*wire.Frame, caller.RangeSource, error)
-	Txn(context.Context, *wire.TxnRequest) (*wire.Frame, caller.RangeSource, error)
-	// RangeStream calls the send function for each message, from one goroutine. If that function returns an
-	// error, the stream ends with the error. The send function closes the message.
-	RangeStream(ctx context.Context, r *wire.RangeRequest, send func(caller.RangeSource) error) error
-	Compact(context.Context, *wire.CompactionRequest) (*wire.Frame, error)
-}
-
-// Lease serves etcdserverpb.Lease.
+// Lease serves the methods of etcdserverpb.Lease that are not hot.
 type Lease interface {
-	LeaseGrant(context.Context, *wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
-	LeaseRevoke(context.Context, *wire.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error)
 	// LeaseRenewAll renews leases and calls the respond function for each lease in order, with the granted TTL in
 	// seconds or 0 if the lease does not exist. An error ends the client's stream.
 	LeaseRenewAll(ctx context.Context, ids []base.LeaseID, respond func(id base.LeaseID, ttl int64)) error

@@ -10,7 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
+	"keelson/internal/frontend/grpcserver"
+	"keelson/internal/server/caller"
 	"keelson/internal/state/watch"
 )
 
@@ -24,6 +27,7 @@ var (
 // campaign implements Election.Campaign. It returns when the caller is the leader. The response has the
 // header of the transaction that created the key, even if the wait was long.
 func (s *recipe) campaign(ctx context.Context, r *wire.CampaignRequest) (*wire.Frame, error) {
+	defer chargeWait(ctx, r.Name, r.Value)()
 	lease, err := s.leaseOf(ctx, r.Lease)
 	if err != nil {
 		return nil, recipeError(err)
@@ -134,9 +138,11 @@ func (s *recipe) leader(ctx context.Context, r *wire.LeaderRequest) (*wire.Frame
 	return wire.NewLeaderResponse(header, kv), nil
 }
 
-// readLeader returns the leader's encoded KeyValue, or nil if there is no leader.
+// readLeader returns the leader's encoded KeyValue, or nil if there is no leader. It charges the memory to the
+// reservation in ctx.
 func (s *recipe) readLeader(ctx context.Context, prefix []byte) (header wire.ResponseHeader, kv []byte, err error) {
-	resp, err := s.read(ctx, oldest(prefix))
+	var resp pb.RangeResponse
+	err = perform(ctx, s.kv.rangeKeys, oldest(prefix), &resp)
 	if err == nil && len(resp.Kvs) > 0 {
 		kv, err = proto.Marshal(resp.Kvs[0])
 	}
@@ -146,6 +152,8 @@ func (s *recipe) readLeader(ctx context.Context, prefix []byte) (header wire.Res
 // observe implements Election.Observe. It sends the leader's value, then each new value, then the next
 // leader, until the client cancels.
 func (s *recipe) observe(r *wire.LeaderRequest, ss grpc.ServerStream) error {
+	grpcserver.SetReadOnly(ss.Context())
+	defer chargeWait(ss.Context(), r.Name, nil)()
 	prefix := contenderPrefix(r.Name)
 	for {
 		err := s.observeOne(ss, prefix)
@@ -178,16 +186,12 @@ func (s *recipe) observeOne(ss grpc.ServerStream, prefix []byte) error {
 // sendFirst sends the current leader, or waits for the first contender. It returns the leader's key and the
 // revision of the response.
 func (s *recipe) sendFirst(ss grpc.ServerStream, prefix []byte) (key []byte, revision int64, err error) {
-	var header wire.ResponseHeader
-	var present []byte
-	sent, err := s.lists.build(ss.Context(), func() (_ int, err error) {
-		header, present, err = s.readLeader(ss.Context(), prefix)
-		return len(present), err
-	}, func() { present = nil })
+	ctx, reserved := caller.WithReservation(ss.Context(), memory.Responses)
+	defer reserved.Close()
+	header, present, err := s.readLeader(ctx, prefix)
 	if err != nil {
 		return nil, 0, err
 	}
-	defer sent()
 	send := func(h wire.ResponseHeader, isDelete bool, kv []byte) (bool, error) {
 		var leader wire.KeyValueView
 		if err := leader.UnmarshalWire(kv); err != nil || isDelete {
@@ -207,9 +211,12 @@ func (s *recipe) sendFirst(ss grpc.ServerStream, prefix []byte) (key []byte, rev
 	return key, revision, err
 }
 
+// sharedLeaderBytes is the size from which a leader is sent without copying it.
+const sharedLeaderBytes = 16 << 10
+
 // sendLeader sends a LeaderResponse. It does not copy a large kv, which other observers share.
 func sendLeader(ss grpc.ServerStream, h wire.ResponseHeader, kv []byte) error {
-	if len(kv) < largeListBytes {
+	if len(kv) < sharedLeaderBytes {
 		return ss.SendMsg(wire.NewLeaderResponse(h, kv))
 	}
 	content, size := wire.SharedLeaderResponse(h, kv)

@@ -1,64 +1,37 @@
 package rpc
 
 import (
-	"context"
-
 	"google.golang.org/grpc"
 
 	"keelson/internal/base/wire"
+	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/server/caller"
 	"keelson/internal/state"
-	"keelson/internal/telemetry/traffic"
 )
 
-// kvService implements etcdserverpb.KV. It checks the quota first, then the rules that need no state. The
-// methods whose names end in Blocking also serve locks and elections.
+// kvService implements etcdserverpb.KV. It checks the quota first, then the rules that need no state. Its methods
+// also serve locks and elections.
 type kvService struct {
 	kv        KV
-	async     Async
+	reads     Reads
 	quota     Quota
 	maxTxnOps int
 }
 
-func (s *kvService) rangeKeys(x *call, m *scratch) {
-	r := &m.rng
-	if !x.admit(r) {
-		return
-	}
-	if len(r.RangeEnd) > 0 {
-		x.kind = traffic.List
-	}
+func (s *kvService) rangeKeys(c *caller.Call, r *wire.RangeRequest) (caller.Response, error) {
 	if err := checkRange(r); err != nil {
-		x.reject(err)
-		return
+		return caller.Response{}, err
 	}
-	msg, large, ok, err := s.async.ReadNow(r, x, m.out[:0])
-	if ok {
-		m.out = msg
-		x.respond(nil, msg, large, err)
-		return
-	}
-	id, ok, err := s.async.RangeAsync(r, x)
-	if !ok && err == nil {
-		x.block()
-		return
-	}
-	x.accepted(id, err)
-}
-
-func (s *kvService) rangeBlocking(ctx context.Context, r *wire.RangeRequest) (*wire.Frame, caller.RangeSource, error) {
-	if err := checkRange(r); err != nil {
-		return nil, nil, err
-	}
-	return s.kv.Range(ctx, r)
+	return s.reads.Range(c, r)
 }
 
 func (s *kvService) rangeStream(r *wire.RangeRequest, ss grpc.ServerStream) error {
 	if err := checkRangeStream(r); err != nil {
 		return err
 	}
+	grpcserver.SetReadOnly(ss.Context())
 	to, bytes := ss.(*observedStream), 0 // every stream in this package has this type
-	err := s.kv.RangeStream(ss.Context(), r, func(m caller.RangeSource) error {
+	err := s.reads.RangeStream(ss.Context(), r, func(m caller.RangeSource) error {
 		bytes += m.Size()
 		return to.SendFrom(m.Size(), m)
 	})
@@ -66,94 +39,42 @@ func (s *kvService) rangeStream(r *wire.RangeRequest, ss grpc.ServerStream) erro
 	return err
 }
 
-func (s *kvService) put(x *call, m *scratch) {
-	r := &m.put
-	if !x.admit(r) {
-		return
-	}
-	if r.IgnoreValue && x.remote != nil {
-		x.remote.Charge(s.async.PutReads(r))
-	}
-	if !s.quota.HasSpace(state.PutCost(r)) { // raising the alarm may block, so use the blocking path
-		x.block()
-		return
+func (s *kvService) put(c *caller.Call, r *wire.PutRequest) (caller.Response, error) {
+	if err := checkQuota(c, s.quota, state.PutCost(r)); err != nil {
+		return caller.Response{}, err
 	}
 	if err := checkPut(r); err != nil {
-		x.reject(err)
-		return
+		return caller.Response{}, err
 	}
-	x.accepted(s.async.PutAsync(r, x))
+	return s.kv.Put(c, r)
 }
 
-func (s *kvService) putBlocking(ctx context.Context, r *wire.PutRequest) (*wire.Frame, caller.RangeSource, error) {
-	if err := s.quota.CheckQuota(ctx, state.PutCost(r)); err != nil {
-		return nil, nil, err
-	}
-	if err := checkPut(r); err != nil {
-		return nil, nil, err
-	}
-	return s.kv.Put(ctx, r)
-}
-
-func (s *kvService) deleteRange(x *call, m *scratch) {
-	r := &m.del
-	if !x.admit(r) {
-		return
-	}
+func (s *kvService) deleteRange(c *caller.Call, r *wire.DeleteRangeRequest) (caller.Response, error) {
 	if err := checkDeleteRange(r); err != nil {
-		x.reject(err)
-		return
+		return caller.Response{}, err
 	}
-	x.accepted(s.async.DeleteRangeAsync(r, x))
+	return s.kv.DeleteRange(c, r)
 }
 
-func (s *kvService) deleteBlocking(
-	ctx context.Context,
-	r *wire.DeleteRangeRequest,
-) (*wire.Frame, caller.RangeSource, error) {
-	if err := checkDeleteRange(r); err != nil {
-		return nil, nil, err
-	}
-	return s.kv.DeleteRange(ctx, r)
-}
-
-func (s *kvService) txn(x *call, m *scratch) {
-	r := &m.txn
-	if !x.admit(r) {
-		return
-	}
-	if n := s.async.TxnReads(r); n > 0 && x.remote != nil {
-		x.remote.Charge(n)
-	}
-	if cost := state.TxnCost(r); cost > 0 && !s.quota.HasSpace(cost) {
-		x.block()
-		return
+func (s *kvService) txn(c *caller.Call, r *wire.TxnRequest) (caller.Response, error) {
+	if err := checkQuota(c, s.quota, state.TxnCost(r)); err != nil {
+		return caller.Response{}, err
 	}
 	if err := checkTxn(r, s.maxTxnOps); err != nil {
-		x.reject(err)
-		return
+		return caller.Response{}, err
 	}
-	if id, ok, err := s.async.TxnAsync(r, x); ok || err != nil {
-		x.accepted(id, err)
-		return
-	}
-	msg, ok, err := s.async.TxnNow(r, x, m.out[:0])
-	if !ok {
-		x.block()
-		return
-	}
-	m.out = msg
-	x.respond(nil, msg, nil, err)
+	return s.kv.Txn(c, r)
 }
 
-func (s *kvService) txnBlocking(ctx context.Context, r *wire.TxnRequest) (*wire.Frame, caller.RangeSource, error) {
-	if cost := state.TxnCost(r); cost > 0 {
-		if err := s.quota.CheckQuota(ctx, cost); err != nil {
-			return nil, nil, err
-		}
+// checkQuota rejects a request that may cost more bytes than the quota has left.
+func checkQuota(c *caller.Call, q Quota, cost int64) error {
+	switch {
+	case cost == 0:
+		return nil
+	case c.MayBlock():
+		return q.CheckQuota(c.Context, cost)
+	case q.HasSpace(cost):
+		return nil
 	}
-	if err := checkTxn(r, s.maxTxnOps); err != nil {
-		return nil, nil, err
-	}
-	return s.kv.Txn(ctx, r)
+	return caller.ErrWouldBlock // raising the alarm takes a proposal
 }

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"bytes"
 	"context"
 	"net"
 
@@ -74,12 +75,11 @@ func (l *Local) Invoke(
 	method string,
 	request []byte,
 ) (_ caller.Response, trailer metadata.MD, _ error) {
-	c := &localCall{Client: caller.FromContext(ctx), ctx: ctx, request: request}
+	c := &localCall{ctx: ctx, request: request}
 	if m, ok := l.hotMethods[method]; ok {
-		c.done = make(chan struct{}, 1)
-		l.hot.run(&call{exchange: c, hot: l.hot, method: m, kind: m.kind})
-		l.hot.async.Submit()
-		<-c.done
+		x := &call{exchange: c, hot: l.hot, method: m, kind: m.kind, kept: request}
+		x.begin()
+		x.run(new(caller.Call).WithContext(caller.WithTimed(ctx, x)))
 	} else if handler, ok := l.unary[method]; ok {
 		c.response, c.err = l.invokeRegistered(c, method, handler)
 	} else {
@@ -111,34 +111,36 @@ func (l *Local) invokeRegistered(c *localCall, method string, handler grpc.Metho
 
 // localCall is the exchange of a local call. It keeps the response for Invoke to return.
 type localCall struct {
-	caller.Client
 	ctx     context.Context
 	request []byte
 
 	response caller.Response
 	trailer  metadata.MD
 	err      error
-	done     chan struct{} // buffered (1); receives a token with the response
 }
 
 func (c *localCall) Context() context.Context    { return c.ctx }
 func (c *localCall) Message() []byte             { return c.request }
 func (c *localCall) Account() grpcserver.Account { return grpcserver.AccountOf(c.ctx) }
 func (c *localCall) SetTrailer(md metadata.MD)   { c.trailer = metadata.Join(c.trailer, md) }
-func (c *localCall) Reply(msg []byte) {
-	c.end(caller.Response{Bytes: append([]byte(nil), msg...)}, nil)
-}
-func (c *localCall) Fail(err error)             { c.end(caller.Response{}, err) }
-func (c *localCall) Go(f func(context.Context)) { f(c.ctx) }
+func (c *localCall) Fail(err error)              { c.err = err }
+func (c *localCall) SetReadOnly()                {}
+func (c *localCall) Charge(int)                  {}
 
 func (c *localCall) RemoteAddr() net.Addr {
 	p, _ := peer.FromContext(c.ctx)
 	return p.Addr
 }
 
-func (c *localCall) end(r caller.Response, err error) {
-	c.response, c.err = r, err
-	c.done <- struct{}{}
+func (c *localCall) reply(r caller.Response) {
+	r.Bytes = bytes.Clone(r.Bytes) // the buffer is about to be reused
+	c.response = r
+}
+
+func (c *localCall) ReplyFrom(_ int, src caller.RangeSource, onStart func()) error {
+	onStart()
+	c.response.Source = src
+	return nil
 }
 
 // localTransport lets methods that are not hot use grpc.SetTrailer. No method sets headers.

@@ -15,6 +15,7 @@ var errSessionExpired = errors.New("mutex: session is expired")
 
 // lock implements v3lockpb.Lock.Lock. It returns when the caller has the lock.
 func (s *recipe) lock(ctx context.Context, r *wire.LockRequest) (*wire.Frame, error) {
+	defer chargeWait(ctx, r.Name, nil)()
 	lease, err := s.leaseOf(ctx, r.Lease)
 	if err != nil {
 		return nil, recipeError(err)

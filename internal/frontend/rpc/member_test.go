@@ -56,10 +56,16 @@ type fakeMember struct {
 	slow     SlowLog
 	tracer   Tracer
 	guard    *lifecycle.Guard
-	during   func() // called by every method
-	async    Async  // if nil, a fakeAsync is used
+	during   func()    // called by every method
+	async    hotServer // if nil, a fakeAsync is used
 	watch    Watch
 	frames   []*wire.Frame // the responses that RangeStream sends
+}
+
+// hotServer serves the hot requests.
+type hotServer interface {
+	KV
+	Reads
 }
 
 func (m *fakeMember) called(what string) error {
@@ -130,7 +136,7 @@ func (m *fakeMember) CheckQuota(_ context.Context, cost int64) error {
 	return nil
 }
 
-func (m *fakeMember) Range(ctx context.Context, r *wire.RangeRequest) (*wire.Frame, caller.RangeSource, error) {
+func (m *fakeMember) Range(ctx context.Context, r *wire.RangeRequest) (caller.Response, error) {
 	if m.kv != nil {
 		return asSource(m.kv.Range(ctx, r))
 	}
@@ -139,11 +145,11 @@ func (m *fakeMember) Range(ctx context.Context, r *wire.RangeRequest) (*wire.Fra
 }
 
 // asSource returns a large response as a source.
-func asSource(f *wire.Frame, err error) (*wire.Frame, caller.RangeSource, error) {
+func asSource(f *wire.Frame, err error) (caller.Response, error) {
 	if err != nil {
-		return nil, nil, err
+		return caller.Response{}, err
 	}
-	return nil, &frameSource{Reader: bytes.NewReader(f.Bytes()), resp: f.Bytes()}, nil
+	return caller.Response{Source: &frameSource{Reader: bytes.NewReader(f.Bytes()), resp: f.Bytes()}}, nil
 }
 
 func (m *fakeMember) RangeStream(_ context.Context, _ *wire.RangeRequest, send func(caller.RangeSource) error) error {
@@ -155,21 +161,21 @@ func (m *fakeMember) RangeStream(_ context.Context, _ *wire.RangeRequest, send f
 	return m.called("RangeStream")
 }
 
-func (m *fakeMember) Put(context.Context, *wire.PutRequest) (*wire.Frame, caller.RangeSource, error) {
-	return wire.NewPutResponse(m.Header(), nil), nil, m.called("Put")
+func (m *fakeMember) Put(context.Context, *wire.PutRequest) (caller.Response, error) {
+	return caller.Response{Frame: wire.NewPutResponse(m.Header(), nil)}, m.called("Put")
 }
 
 func (m *fakeMember) DeleteRange(
 	ctx context.Context,
 	r *wire.DeleteRangeRequest,
-) (*wire.Frame, caller.RangeSource, error) {
+) (caller.Response, error) {
 	if m.kv != nil {
 		return asSource(m.kv.DeleteRange(ctx, r))
 	}
-	return wire.NewDeleteRangeResponse(m.Header(), 1, nil), nil, m.called("DeleteRange")
+	return caller.Response{Frame: wire.NewDeleteRangeResponse(m.Header(), 1, nil)}, m.called("DeleteRange")
 }
 
-func (m *fakeMember) Txn(ctx context.Context, r *wire.TxnRequest) (*wire.Frame, caller.RangeSource, error) {
+func (m *fakeMember) Txn(ctx context.Context, r *wire.TxnRequest) (caller.Response, error) {
 	if m.kv != nil {
 		return asSource(m.kv.Txn(ctx, r))
 	}
@@ -180,12 +186,13 @@ func (m *fakeMember) Compact(context.Context, *wire.CompactionRequest) (*wire.Fr
 	return wire.NewCompactionResponse(m.Header()), m.called("Compact")
 }
 
-func (m *fakeMember) LeaseGrant(_ context.Context, r *wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	return &pb.LeaseGrantResponse{Header: &pb.ResponseHeader{MemberId: 2}, ID: 77, TTL: r.TTL}, m.called("LeaseGrant")
+func (m *fakeMember) LeaseGrant(_ context.Context, r *wire.LeaseGrantRequest) (caller.Response, error) {
+	granted := wire.AppendLeaseKeepAliveResponse(nil, wire.ResponseHeader{MemberID: 2}, 77, r.TTL) // the same fields
+	return caller.Response{Bytes: granted}, m.called("LeaseGrant")
 }
 
-func (m *fakeMember) LeaseRevoke(context.Context, *wire.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	return &pb.LeaseRevokeResponse{}, m.called("LeaseRevoke")
+func (m *fakeMember) LeaseRevoke(context.Context, *wire.LeaseRevokeRequest) (caller.Response, error) {
+	return caller.Response{Frame: wire.NewHeaderResponse(wire.ResponseHeader{})}, m.called("LeaseRevoke")
 }
 
 func (m *fakeMember) LeaseRenewAll(_ context.Context, ids []base.LeaseID, respond func(base.LeaseID, int64)) error {
@@ -444,8 +451,8 @@ func (m *fakeMember) deps(o Observer) Deps {
 		m.async = &fakeAsync{fakeMember: m}
 	}
 	return Deps{
-		KV:          m,
-		Async:       m.async,
+		KV:          m.async,
+		Reads:       m.async,
 		Lease:       m,
 		Watch:       m.watch,
 		Cluster:     m,

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"keelson/internal/base/errs"
+	"keelson/internal/base/memory"
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/server/caller"
 	"keelson/internal/telemetry/traffic"
@@ -80,6 +81,18 @@ func unary[Req, Resp any](s *service, name string, call func(context.Context, *R
 		return resp, err
 	}
 	s.desc.Methods = append(s.desc.Methods, grpc.MethodDesc{MethodName: name, Handler: handler})
+}
+
+// listing wraps a method that changes nothing, and whose response may be large although the request is small. The
+// method calls caller.Hold before it builds the response. That memory stays reserved until the response has been sent,
+// so a client that does not read its responses delays only its own calls.
+func listing[Req, Resp any](call func(context.Context, *Req) (Resp, error)) func(context.Context, *Req) (Resp, error) {
+	return func(ctx context.Context, req *Req) (Resp, error) {
+		grpcserver.SetReadOnly(ctx)
+		ctx, reserved := caller.WithReservation(ctx, memory.Responses)
+		context.AfterFunc(ctx, reserved.Close) // ctx ends once the response has been sent
+		return call(ctx, req)
+	}
 }
 
 // guardedUnary is like unary, for a method that changes nothing. If the method panics, only the call fails.

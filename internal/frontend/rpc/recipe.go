@@ -12,6 +12,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
+	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/server/caller"
 	"keelson/internal/state/watch"
@@ -28,7 +29,6 @@ type recipe struct {
 	lease *leaseService
 	watch Watch
 	info  Info
-	lists *lists
 }
 
 // recipeLeaseTTL is the TTL, in seconds, of the lease that is granted to a caller that supplies no lease. Only
@@ -50,15 +50,21 @@ func (s *recipe) leaseOf(ctx context.Context, id base.LeaseID) (base.LeaseID, er
 	if id != 0 {
 		return id, nil
 	}
-	req := new(wire.LeaseGrantRequest)
-	if err := asWire(&pb.LeaseGrantRequest{TTL: recipeLeaseTTL}, req); err != nil {
-		return 0, err
-	}
-	resp, err := s.lease.grantTo(ctx, req)
-	if err != nil {
-		return 0, err
-	}
-	return base.LeaseID(resp.ID), nil
+	var resp pb.LeaseGrantResponse
+	err := perform(ctx, s.lease.grant, &pb.LeaseGrantRequest{TTL: recipeLeaseTTL}, &resp)
+	return base.LeaseID(resp.ID), err
+}
+
+// nameCopies is about how many copies of the name of a lock or an election a waiting call holds: in its key, in the
+// bounds of its prefix, and in the key that it watches.
+const nameCopies = 6
+
+// chargeWait charges the copies that a call holds while it waits or observes, which may take indefinitely. The transport
+// has charged the request itself, and stops accepting requests from a client that is under pressure.
+func chargeWait(ctx context.Context, name, value []byte) (release func()) {
+	account, bytes := memory.FromContext(ctx), nameCopies*len(name)+len(value)
+	account.Add(memory.Requests, bytes)
+	return func() { account.Add(memory.Requests, -bytes) }
 }
 
 // contenderPrefix is the prefix of the keys of all contenders.
@@ -157,50 +163,60 @@ func watcherGone(resp watch.Response) error {
 
 // read runs a range request.
 func (s *recipe) read(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	req := new(wire.RangeRequest)
-	if err := asWire(r, req); err != nil {
-		return nil, err
-	}
-	frame, err := caller.Whole(s.kv.rangeBlocking(ctx, req))
-	return decodeResponse(frame, err, new(pb.RangeResponse))
+	ctx, reserved := caller.WithReservation(ctx, memory.Responses)
+	defer reserved.Close()
+	resp := new(pb.RangeResponse)
+	return resp, perform(ctx, s.kv.rangeKeys, r, resp)
 }
 
 // transact runs a transaction.
 func (s *recipe) transact(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	req := new(wire.TxnRequest)
-	if err := asWire(r, req); err != nil {
-		return nil, err
-	}
-	frame, err := caller.Whole(s.kv.txnBlocking(ctx, req))
-	return decodeResponse(frame, err, new(pb.TxnResponse))
+	ctx, reserved := caller.WithReservation(ctx, memory.Responses)
+	defer reserved.Close()
+	resp := new(pb.TxnResponse)
+	return resp, perform(ctx, s.kv.txn, r, resp)
 }
 
 // remove deletes one key.
 func (s *recipe) remove(ctx context.Context, key []byte) (*pb.DeleteRangeResponse, error) {
-	req := new(wire.DeleteRangeRequest)
-	if err := asWire(&pb.DeleteRangeRequest{Key: key}, req); err != nil {
-		return nil, err
-	}
-	frame, err := caller.Whole(s.kv.deleteBlocking(ctx, req))
-	return decodeResponse(frame, err, new(pb.DeleteRangeResponse))
+	resp := new(pb.DeleteRangeResponse)
+	return resp, perform(ctx, s.kv.deleteRange, &pb.DeleteRangeRequest{Key: key}, resp)
 }
 
-// asWire converts a locally built request to the form of a request received from a client, including its raw bytes.
-func asWire(m proto.Message, into wireRequest) error {
-	b, err := proto.Marshal(m)
+// responseCopies is how many copies of a response may exist at once: as it was read, decoded, and in the response
+// to the recipe's own client.
+const responseCopies = 3
+
+// perform serves a locally built request as if the client of ctx had sent it, and decodes the response into resp.
+// It charges a large response to the reservation in ctx; see caller.Hold.
+func perform[R any, P interface {
+	*R
+	wireRequest
+}](ctx context.Context, serve func(*caller.Call, P) (caller.Response, error), req, resp proto.Message) error {
+	raw, err := proto.Marshal(req)
 	if err != nil {
 		return err
 	}
-	return into.UnmarshalWire(b)
-}
-
-// decodeResponse decodes the server's response and frees the frame.
-func decodeResponse[M proto.Message](frame *wire.Frame, err error, into M) (M, error) {
+	r := P(new(R))
+	if err := r.UnmarshalWire(raw); err != nil {
+		return err
+	}
+	c := caller.Blocking(ctx)
+	c.Counted = true // a contender must not lose its place in line to a limit on reads
+	encoded, err := serve(c, r)
 	if err != nil {
-		return into, err
+		return err
+	}
+	if err := caller.Hold(ctx, responseCopies*encoded.Size()); err != nil {
+		encoded.Release()
+		return err
+	}
+	frame, err := caller.Whole(encoded, nil)
+	if err != nil {
+		return err
 	}
 	defer frame.Free()
-	return into, proto.Unmarshal(frame.Bytes(), into)
+	return proto.Unmarshal(frame.Bytes(), resp)
 }
 
 func headerOf(h *pb.ResponseHeader) wire.ResponseHeader {

@@ -36,26 +36,25 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 	g.guard = d.Guard
 	hot := newHotMethods(g, d)
 	local := newLocal(hot)
-	lists := newLists()
-	t.OnBatchEnd(d.Async.Submit)
+	t.OnBatchEnd(d.KV.Submit)
 
-	kv := &kvService{kv: d.KV, async: d.Async, quota: d.Quota, maxTxnOps: d.MaxTxnOps}
-	handle(local, t, "etcdserverpb.KV", "Range", kv.rangeKeys, kv.rangeBlocking)
-	handle(local, t, "etcdserverpb.KV", "Put", kv.put, kv.putBlocking)
-	handle(local, t, "etcdserverpb.KV", "DeleteRange", kv.deleteRange, kv.deleteBlocking)
-	handle(local, t, "etcdserverpb.KV", "Txn", kv.txn, kv.txnBlocking)
+	kv := &kvService{kv: d.KV, reads: d.Reads, quota: d.Quota, maxTxnOps: d.MaxTxnOps}
+	handle(local, t, "etcdserverpb.KV", "Range", kv.rangeKeys)
+	handle(local, t, "etcdserverpb.KV", "Put", kv.put)
+	handle(local, t, "etcdserverpb.KV", "DeleteRange", kv.deleteRange)
+	handle(local, t, "etcdserverpb.KV", "Txn", kv.txn)
 	s := newService(g, hot.slow, "etcdserverpb.KV")
 	serverStream(s, "RangeStream", false, kv.rangeStream)
 	unary(s, "Compact", d.KV.Compact)
 	local.register(t, s)
 
-	leases := &leaseService{lease: d.Lease, async: d.Async, quota: d.Quota, lists: lists}
-	handle(local, t, "etcdserverpb.Lease", "LeaseGrant", leases.grant, leases.grantBlocking)
-	handle(local, t, "etcdserverpb.Lease", "LeaseRevoke", leases.revoke, leases.revokeBlocking)
+	leases := &leaseService{lease: d.Lease, kv: d.KV, quota: d.Quota}
+	handle(local, t, "etcdserverpb.Lease", "LeaseGrant", leases.grant)
+	handle(local, t, "etcdserverpb.Lease", "LeaseRevoke", d.KV.LeaseRevoke)
 	local.handleStream(t, "/etcdserverpb.Lease/LeaseKeepAlive", newKeepAlives(g, d.Lease).open)
 	s = newService(g, hot.slow, "etcdserverpb.Lease")
 	unary(s, "LeaseTimeToLive", leases.timeToLive)
-	unary(s, "LeaseLeases", listing(lists, leases.list))
+	unary(s, "LeaseLeases", listing(leases.list))
 	local.register(t, s)
 
 	local.handleStream(t, "/etcdserverpb.Watch/Watch", newWatchService(g, d.Watch).open)
@@ -84,7 +83,7 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 	guardedUnary(s, "EncryptionStatus", d.Operations.EncryptionStatus)
 	unary(s, "RotateKeys", d.Operations.RotateKeys)
 	guardedUnary(s, "RevisionAt", d.Operations.RevisionAt)
-	guardedUnary(s, "History", d.Operations.History)
+	guardedUnary(s, "History", listing(d.Operations.History))
 	guardedUnary(s, "Series", d.Operations.Series)
 	guardedUnary(s, "ConsoleCode", d.Operations.ConsoleCode)
 	guardedUnary(s, "BackupStatus", d.Operations.BackupStatus)
@@ -101,10 +100,10 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 	local.register(t, s)
 
 	s = newService(g, hot.slow, "etcdserverpb.Auth")
-	registerAuth(s, d.Auth, lists)
+	registerAuth(s, d.Auth)
 	local.register(t, s)
 
-	recipes := &recipe{kv: kv, lease: leases, watch: d.Watch, info: d.Info, lists: lists}
+	recipes := &recipe{kv: kv, lease: leases, watch: d.Watch, info: d.Info}
 	s = newService(g, hot.slow, "v3lockpb.Lock")
 	unary(s, "Lock", recipes.lock)
 	unary(s, "Unlock", recipes.unlock)
@@ -113,7 +112,7 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 	s = newService(g, hot.slow, "v3electionpb.Election")
 	unary(s, "Campaign", recipes.campaign)
 	unary(s, "Proclaim", recipes.proclaim)
-	unary(s, "Leader", listing(lists, recipes.leader))
+	unary(s, "Leader", listing(recipes.leader))
 	serverStream(s, "Observe", false, recipes.observe)
 	unary(s, "Resign", recipes.resign)
 	local.register(t, s)

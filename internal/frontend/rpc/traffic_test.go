@@ -84,8 +84,8 @@ func TestSlowKept(t *testing.T) {
 	conn := meter.Open()
 	conn.Identify("joe@10.0.0.1", "")
 	x := &call{
-		account: conn, kind: traffic.Get, kept: []byte{10, 1, 'k'}, arrived: time.Unix(5, 0),
-		method: &hotMethod{decode: func([]byte) (any, error) { return &wire.RangeRequest{Limit: 5}, nil }},
+		account: conn, kind: traffic.Get, kept: []byte{10, 1, 'k', 24, 5}, arrived: time.Unix(5, 0),
+		method: &hotMethod{newRequest: func() wireRequest { return new(wire.RangeRequest) }},
 		hot:    &hotMethods{gate: &gate{}, slow: slowLog{SlowLog: SlowLog{Limit: time.Second}}},
 	}
 	measured := func(any) callStats { return callStats{responseSize: 7, responseCount: 9} }

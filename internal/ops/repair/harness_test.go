@@ -208,7 +208,7 @@ func (c *cluster) put(key, value string) {
 	c.t.Helper()
 	var request wire.PutRequest
 	must(c.t, request.UnmarshalWire(c.marshal(&pb.PutRequest{Key: []byte(key), Value: []byte(value)})))
-	_, err := caller.Whole(c.members[0].Server.Put(c.t.Context(), &request))
+	_, err := caller.Whole(c.members[0].Server.Put(caller.Blocking(c.t.Context()), &request))
 	must(c.t, err)
 }
 

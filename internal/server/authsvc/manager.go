@@ -90,11 +90,40 @@ func (m *Manager) AuthRequest(
 	if err := m.hashPassword(ctx, r); err != nil {
 		return nil, nil, err
 	}
+	if err := caller.Hold(ctx, responseBytes(m.cfg.Store.View(), r)); err != nil {
+		return nil, nil, err
+	}
 	res, err := m.cfg.Member.Propose(ctx, kind, r)
 	if err != nil {
 		return nil, nil, err
 	}
 	return m.cfg.Header(res.Revision), res.Auth, nil
+}
+
+// responseBytes estimates the memory for the response to a request that lists users, roles or permissions. It returns
+// 0 for other requests, and for a user or role that does not exist.
+func responseBytes(v *auth.View, r proto.Message) int {
+	const elementBytes = 32 // a string header, and the framing of the encoded element
+	var elements, bytes int
+	switch r := r.(type) {
+	case *pb.AuthUserListRequest:
+		elements, bytes = v.NamesSize(false)
+	case *pb.AuthRoleListRequest:
+		elements, bytes = v.NamesSize(true)
+	case *pb.AuthUserGetRequest:
+		roles, _ := v.RolesOf(r.Name)
+		elements = len(roles)
+		for _, role := range roles {
+			bytes += len(role)
+		}
+	case *pb.AuthRoleGetRequest:
+		permissions, _ := v.PermissionsOf(r.Role)
+		elements = len(permissions)
+		for _, p := range permissions {
+			bytes += len(p.Key) + len(p.RangeEnd)
+		}
+	}
+	return elements*elementBytes + bytes
 }
 
 // hashPassword replaces the password in a request with its hash. A new user may have an empty password, or

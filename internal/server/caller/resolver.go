@@ -100,6 +100,18 @@ func (r *Resolver) Of(ctx context.Context) (auth.Caller, error) {
 	return who, err
 }
 
+// OfCall is like the Of method if c may block. Otherwise it returns ErrWouldBlock instead of waiting.
+func (r *Resolver) OfCall(c *Call) (auth.Caller, error) {
+	if c.MayBlock() {
+		return r.Of(c.Context)
+	}
+	who, err := r.Now(c.Client)
+	if errors.Is(err, auth.ErrAhead) {
+		err = ErrWouldBlock
+	}
+	return who, err
+}
+
 // CheckRoot rejects every caller except root if authentication is enabled.
 func (r *Resolver) CheckRoot(ctx context.Context) error { return r.check(ctx, auth.Caller.CheckRoot) }
 

@@ -1,14 +1,19 @@
 package caller
 
 import (
+	"bytes"
 	"io"
 	"slices"
 
 	"keelson/internal/base/wire"
 )
 
+// SmallResponse is the size up to which a response is built in a shared buffer, whatever the state of the client's
+// memory account. A larger response gets its own frame, so that its bytes are not copied again, or is a source.
+const SmallResponse = 4 << 10
+
 // Response is an encoded response in one of three forms. At most one field is set. Whoever receives a Response
-// owns it, and must send it or call Release, AppendTo or Whole.
+// owns it, and must send it or pass it to Release, AppendTo or Whole.
 type Response struct {
 	// Bytes holds a small response in a borrowed buffer. Each function that returns it says how long it is valid.
 	Bytes []byte
@@ -56,6 +61,29 @@ func (r Response) AppendTo(dst []byte) ([]byte, error) {
 		return dst, err
 	}
 	return all, nil
+}
+
+// Whole returns the result of a blocking request as a single frame, which the caller must free. It releases r.
+func Whole(r Response, err error) (*wire.Frame, error) {
+	switch {
+	case err != nil:
+		return nil, err
+	case r.Frame != nil:
+		return r.Frame, nil
+	case r.Source == nil:
+		return wire.ReadFrame(len(r.Bytes), bytes.NewReader(r.Bytes))
+	}
+	defer r.Release()
+	return wire.ReadFrame(r.Source.Size(), r.Source)
+}
+
+// RangeSource is a response that is encoded while it is sent. It is not safe for concurrent use, and Close
+// must be called exactly once.
+type RangeSource interface {
+	Size() int    // size of the message in bytes
+	Count() int64 // value of the message's Count field
+	Read(dst []byte) (int, error)
+	Close()
 }
 
 // Stream is the client's end of a bidirectional stream that is served in process. One goroutine may call Send and

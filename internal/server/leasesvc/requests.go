@@ -13,6 +13,7 @@ import (
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
 	"keelson/internal/consensus/peerapi"
+	"keelson/internal/server/caller"
 	"keelson/internal/state/auth"
 )
 
@@ -20,15 +21,11 @@ import (
 // renewal pending.
 const forwardPause = 50 * time.Millisecond
 
-// LeaseGrant creates a lease.
-func (m *Manager) LeaseGrant(ctx context.Context, r *wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	grant := &pb.LeaseGrantRequest{TTL: r.TTL, ID: int64(m.GrantedID(r))}
-	res, err := m.cfg.Member.Propose(ctx, wire.KindLeaseGrant, grant)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.LeaseGrantResponse{Header: m.cfg.Header(res.Revision), ID: int64(res.Granted.ID), TTL: res.Granted.TTL}, nil
-}
+// These constants estimate the memory for one element of a response while the response is built and encoded.
+const (
+	listedLeaseBytes = 128
+	listedKeyBytes   = 48 // in addition to the key itself
+)
 
 // GrantedID returns the ID for a new lease: the requested ID, or a new positive ID if the requested ID is 0.
 func (m *Manager) GrantedID(r *wire.LeaseGrantRequest) base.LeaseID {
@@ -39,15 +36,6 @@ func (m *Manager) GrantedID(r *wire.LeaseGrantRequest) base.LeaseID {
 	return id
 }
 
-// LeaseRevoke ends a lease and deletes its keys.
-func (m *Manager) LeaseRevoke(ctx context.Context, r *wire.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	res, err := m.cfg.Member.Propose(ctx, wire.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(r.ID)})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.LeaseRevokeResponse{Header: m.cfg.Header(res.Revision)}, nil
-}
-
 // LeaseTimeToLive returns the remaining TTL of a lease. The TTL is -1 if there is no such lease.
 func (m *Manager) LeaseTimeToLive(
 	ctx context.Context,
@@ -56,6 +44,11 @@ func (m *Manager) LeaseTimeToLive(
 	who, err := m.caller(ctx)
 	if err == nil && r.Keys {
 		err = m.cfg.Machine.MayReadLease(who, r.ID)
+	}
+	if err == nil && r.Keys {
+		// The leader's list may differ from ours, but rarely by much. A follower decodes it and encodes it again.
+		keys, bytes := m.cfg.Machine.Leases.KeysSize(r.ID)
+		err = caller.Hold(ctx, keys*listedKeyBytes+2*bytes)
 	}
 	if err != nil {
 		return nil, err
@@ -159,6 +152,9 @@ func notProven(err error) error {
 func (m *Manager) LeaseLeases(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
 	who, err := m.caller(ctx)
 	if err != nil {
+		return nil, err
+	}
+	if err := caller.Hold(ctx, m.cfg.Machine.Leases.Len()*listedLeaseBytes); err != nil {
 		return nil, err
 	}
 	res := &pb.LeaseLeasesResponse{Header: m.cfg.Header(m.cfg.Revision())}

@@ -102,26 +102,20 @@ func (e *Enforcer) txnOps(ops []admission.Op, r *wire.TxnRequest) []admission.Op
 	return ops
 }
 
-// ChargeRange counts a range against the limits.
-func (e *Enforcer) ChargeRange(c caller.Client, r *wire.RangeRequest) error {
+// ChargeRange counts a range against the limits. Its permissions must already have been checked.
+func (e *Enforcer) ChargeRange(from admission.Origin, r *wire.RangeRequest) error {
 	if !e.hasLimits() {
 		return nil
 	}
-	if who, err := e.cfg.Callers.Now(c); err == nil && who.CheckRead(r.Range()) == nil {
-		return e.charge(admission.Origin{Peer: c.Peer(), User: who.Name()}, wire.KindRange, opOfRange(r.Range()))
-	}
-	return nil
+	return e.charge(from, wire.KindRange, opOfRange(r.Range()))
 }
 
-// ChargeReadTxn counts a read-only transaction against the limits.
-func (e *Enforcer) ChargeReadTxn(c caller.Client, r *wire.TxnRequest) error {
+// ChargeReadTxn is like ChargeRange, for a read-only transaction.
+func (e *Enforcer) ChargeReadTxn(from admission.Origin, r *wire.TxnRequest) error {
 	if !e.hasLimits() {
 		return nil
 	}
-	if who, err := e.cfg.Callers.Now(c); err == nil && e.cfg.Machine.MayTxn(who, r) == nil {
-		return e.charge(admission.Origin{Peer: c.Peer(), User: who.Name()}, wire.KindTxn, e.txnOps(nil, r)...)
-	}
-	return nil
+	return e.charge(from, wire.KindTxn, e.txnOps(nil, r)...)
 }
 
 // ChargeWatch counts a new watcher against the limits, or returns the reason to reject it. If the release function

@@ -149,11 +149,23 @@ func (s *Service) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.
 	return &pb.DefragmentResponse{}, nil
 }
 
+// These constants estimate the memory of the requests that read the whole store.
+const (
+	scanBytes          = 256 << 10 // for the records that have to be copied, such as encrypted ones
+	exportBytes        = 1 << 20   // see ADR 4
+	exportedLeaseBytes = 256       // a snapshot works on its own copy of the leases
+)
+
 // Hash returns a hash of the whole state of this member.
 func (s *Service) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.HashResponse, error) {
 	if err := s.cfg.Callers.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
+	reserved, err := caller.Reserve(ctx, scanBytes)
+	if err != nil {
+		return nil, err
+	}
+	defer reserved.Close()
 	start := s.cfg.Clock.Now()
 	h, rev, err := s.cfg.Machine.KV.Hash(ctx)
 	s.cfg.Metrics.HashTook(s.cfg.Clock.Now().Sub(start))
@@ -168,6 +180,11 @@ func (s *Service) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVRe
 	if err := s.cfg.Callers.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
+	reserved, err := caller.Reserve(ctx, scanBytes)
+	if err != nil {
+		return nil, err
+	}
+	defer reserved.Close()
 	return s.HashKVForPeer(ctx, r)
 }
 
@@ -193,7 +210,12 @@ func (s *Service) Snapshot(
 	if err := s.cfg.Callers.CheckRoot(ctx); err != nil {
 		return err
 	}
-	err := s.cfg.Export(ctx, send)
+	reserved, err := caller.Reserve(ctx, exportBytes+s.cfg.Machine.Leases.Len()*exportedLeaseBytes)
+	if err != nil {
+		return err
+	}
+	defer reserved.Close()
+	err = s.cfg.Export(ctx, send)
 	var broken *revlog.CorruptError
 	if errors.As(err, &broken) { // other errors concern this client alone
 		return s.cfg.ReadError(err)

@@ -9,6 +9,7 @@ import (
 	"keelson/internal/base/clock"
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/server/caller"
+	"keelson/internal/state/auth"
 	"keelson/internal/state/mvcc"
 	"keelson/internal/state/timeline"
 	"keelson/internal/storage/revlog"
@@ -20,7 +21,9 @@ type Config struct {
 	Name       string
 	QuotaBytes int64 // negative means no quota
 
-	KV      *mvcc.Store
+	KV *mvcc.Store
+	// ViewFor returns the view for a client's read; see state.Machine.ViewFor.
+	ViewFor func(auth.Caller) (*mvcc.View, error)
 	Member  Member
 	Queues  Queues
 	Callers *caller.Resolver

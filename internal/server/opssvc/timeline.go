@@ -7,6 +7,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
+	"keelson/internal/server/caller"
 	"keelson/internal/state/timeline"
 	"keelson/internal/storage/checkpoint"
 )
@@ -90,16 +91,18 @@ func (s *Service) RevisionAt(
 	return out, nil
 }
 
-// maxHistory is the maximum number of versions that History returns.
-const maxHistory = 1000
+const (
+	// maxHistory is the maximum number of versions that History returns.
+	maxHistory = 1000
+	// versionBytes estimates the memory for one version while the response is built and encoded.
+	versionBytes = 128
+)
 
 // History implements rpc.Operations.
 func (s *Service) History(ctx context.Context, r *keelsonv1.HistoryRequest) (*keelsonv1.HistoryResponse, error) {
 	if len(r.Key) == 0 {
 		return nil, errs.ErrEmptyKey
 	}
-	v := s.cfg.KV.View() // before the check, so that the data is not newer than the permission
-	defer v.Release()
 	who, err := s.cfg.Callers.Of(ctx)
 	if err == nil {
 		err = who.CheckRead(base.KeyRange{Key: r.Key})
@@ -111,6 +114,14 @@ func (s *Service) History(ctx context.Context, r *keelsonv1.HistoryRequest) (*ke
 	if limit <= 0 || limit > maxHistory {
 		limit = maxHistory
 	}
+	if err := caller.Hold(ctx, limit*versionBytes); err != nil {
+		return nil, err
+	}
+	v, err := s.cfg.ViewFor(who)
+	if err != nil {
+		return nil, err
+	}
+	defer v.Release()
 	now := s.cfg.Clock.Now()
 	noted, _ := s.times.At(now)
 	out := &keelsonv1.HistoryResponse{Revision: v.Revision()}

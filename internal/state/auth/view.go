@@ -52,6 +52,22 @@ func (v *View) Users() []string { return sortedNames(v.users) }
 // Roles returns the names of all roles, in byte order.
 func (v *View) Roles() []string { return sortedNames(v.roles) }
 
+// NamesSize returns the number of users and the total length of their names or, if roles is true, the same for roles.
+// It does not allocate.
+func (v *View) NamesSize(roles bool) (names, bytes int) {
+	if roles {
+		return len(v.roles), lengthOfNames(v.roles)
+	}
+	return len(v.users), lengthOfNames(v.users)
+}
+
+func lengthOfNames[T any](m map[string]T) (bytes int) {
+	for name := range m {
+		bytes += len(name)
+	}
+	return bytes
+}
+
 func sortedNames[T any](m map[string]T) []string {
 	names := make([]string, 0, len(m))
 	for name := range m {

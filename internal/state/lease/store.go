@@ -107,6 +107,22 @@ func (s *Store) Keys(id base.LeaseID) ([]string, bool) {
 	return r.keys.all(), true
 }
 
+// KeysSize returns how many keys are attached to a lease, and their total length. It does not allocate.
+func (s *Store) KeysSize(id base.LeaseID) (keys, bytes int) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	r, ok := s.leases[id]
+	if !ok {
+		return 0, 0
+	}
+	for _, chunk := range r.keys.chunks {
+		for _, key := range chunk {
+			bytes += len(key)
+		}
+	}
+	return r.keys.len, bytes
+}
+
 // Revoke removes a lease. The caller must already have deleted its keys, as part of the same log entry.
 func (s *Store) Revoke(id base.LeaseID) error {
 	s.mu.Lock()

@@ -60,9 +60,9 @@ func TestCorruptRecord(t *testing.T) {
 	check("Scan", v.Scan(0, 100, func(base.Event) bool { return true }))
 	_, _, err = m.HashKV(ctx, 0)
 	check("HashKV", err)
-	st := m.Stream(RangeOptions{KeyRange: everything})
+	st := NewStream(RangeOptions{KeyRange: everything})
 	defer st.Close()
-	chunk, err := st.Next(ctx, 10)
+	chunk, err := st.Next(ctx, m.View(), 10)
 	if err == nil {
 		_, err = elements(chunk.Listing)
 	}

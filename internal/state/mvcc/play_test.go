@@ -238,10 +238,10 @@ func (p *player) stream() {
 	o := RangeOptions{KeyRange: p.keyRange(), Revision: p.pick(), Limit: p.rnd.Int64N(8), KeysOnly: p.rnd.IntN(2) == 0}
 	want, wantErr := p.model.rangeOver(o, p.model.rev)
 	var got RangeResult
-	st := p.Stream(o)
+	st := NewStream(o)
 	defer st.Close()
 	for last := false; !last; {
-		c, err := st.Next(context.Background(), 1+p.rnd.IntN(3))
+		c, err := st.Next(context.Background(), p.View(), 1+p.rnd.IntN(3))
 		if err != nil {
 			p.compare(o, got, err, want, wantErr)
 			return

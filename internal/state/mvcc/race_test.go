@@ -143,11 +143,11 @@ func readHistory(_ *testing.T, _ *member, v *View) error {
 }
 
 func readStream(_ *testing.T, m *member, _ *View) error {
-	st := m.Stream(RangeOptions{KeyRange: everything})
+	st := NewStream(RangeOptions{KeyRange: everything})
 	defer st.Close()
 	var res RangeResult
 	for {
-		c, err := st.Next(context.Background(), 3)
+		c, err := st.Next(context.Background(), m.View(), 3)
 		if err != nil {
 			return err
 		}

@@ -166,10 +166,10 @@ func (sc *scenario) scan(from, to int64) {
 }
 
 func (sc *scenario) stream(chunk int64, o RangeOptions) {
-	st := sc.Stream(o)
+	st := NewStream(o)
 	defer st.Close()
 	for last := false; !last; {
-		c, err := st.Next(context.Background(), int(chunk))
+		c, err := st.Next(context.Background(), sc.View(), int(chunk))
 		if err != nil {
 			sc.printf("error: %v", err)
 			return

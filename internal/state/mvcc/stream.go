@@ -12,7 +12,6 @@ import (
 //
 // Only one goroutine may use a Stream. Close releases the last chunk.
 type Stream struct {
-	s    *Store
 	o    RangeOptions
 	view *View  // the view that the last chunk was read from
 	rev  int64  // set by the first chunk
@@ -29,19 +28,19 @@ type Chunk struct {
 	Last bool
 }
 
-// Stream starts a streamed range. Chunks are in key order: sort order, target and revision
+// NewStream starts a streamed range. Chunks are in key order: sort order, target and revision
 // filters are ignored, so the caller must reject requests that have them.
-func (s *Store) Stream(o RangeOptions) *Stream {
+func NewStream(o RangeOptions) *Stream {
 	o.SortOrder, o.SortTarget = SortNone, TargetKey
 	o.MinMod, o.MaxMod, o.MinCreate, o.MaxCreate = 0, 0, 0, 0
-	return &Stream{s: s, o: o, left: o.Limit}
+	return &Stream{o: o, left: o.Limit}
 }
 
 // Next reads up to maxKeys keys, treating a maxKeys below 1 as 1. It never reads more keys than a Listing
-// locates at a time. It must not be called after the last chunk.
-func (st *Stream) Next(ctx context.Context, maxKeys int) (Chunk, error) {
+// locates at a time. It must not be called after the last chunk. It takes over v, which must be the
+// published view.
+func (st *Stream) Next(ctx context.Context, v *View, maxKeys int) (Chunk, error) {
 	st.Close()
-	v := st.s.View()
 	st.view = v
 	if st.next == nil {
 		if err := st.pin(v); err != nil {

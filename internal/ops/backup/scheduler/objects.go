@@ -14,6 +14,7 @@ import (
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/base/vfs"
 	"keelson/internal/ops/backup"
+	"keelson/internal/server/caller"
 )
 
 const (
@@ -22,21 +23,32 @@ const (
 	// These are the sizes of the messages in a stream.
 	batchObjects = 1000
 	chunkBytes   = 128 << 10
+	// readerBytes is the memory of one call: a message while it is read, and again while it is encoded.
+	readerBytes = 3 * chunkBytes
 	// maxNameBytes is the longest name that S3 allows.
 	maxNameBytes = 1024
 )
 
 var errBadName = errs.New(errs.InvalidArgument, "that is not the name of an object in a backup generation")
 
-// admit checks the caller and waits for a turn to read the store. Unless it fails, the caller must call done.
+// admit checks the caller and waits for memory and for a turn to read the store. Unless it fails, the caller must
+// call done.
 func (m *Manager) admit(ctx context.Context) (done func(), err error) {
 	if err := m.check(ctx); err != nil {
 		return nil, err
 	}
+	reserved, err := caller.Reserve(ctx, readerBytes)
+	if err != nil {
+		return nil, err
+	}
 	select {
 	case m.readers <- struct{}{}:
-		return func() { <-m.readers }, nil
+		return func() {
+			<-m.readers
+			reserved.Close()
+		}, nil
 	case <-ctx.Done():
+		reserved.Close()
 		return nil, lifecycle.ContextError(lifecycle.Cause(ctx))
 	}
 }

@@ -1,7 +1,8 @@
-package server
+package readsvc
 
 import (
 	"context"
+	"errors"
 	"testing"
 
 	"keelson/internal/base/errs"
@@ -21,12 +22,18 @@ func (*pageCache) Await([]byte) {}
 func TestColdReadIsCanceled(t *testing.T) {
 	c := coldReads{waiting: make(chan struct{}, 1)}
 	c.took(2 * slowGet)
-	must(t, c.await(t.Context(), &pageCache{}, []byte("cold")))
+	expect := func(ctx context.Context, key string, want error) {
+		t.Helper()
+		if err := c.await(ctx, &pageCache{}, []byte(key)); !errors.Is(err, want) {
+			t.Errorf("%s get: got error %v, want %v", key, err, want)
+		}
+	}
+	expect(t.Context(), "cold", nil)
 	c.waiting <- struct{}{}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	must(t, c.await(ctx, &pageCache{}, []byte("warm")))
-	wantErr(t, "cold get", c.await(ctx, &pageCache{}, []byte("cold")), errs.ErrRawCanceled)
+	expect(ctx, "warm", nil)
+	expect(ctx, "cold", errs.ErrRawCanceled)
 }
 
 func TestColdReads(t *testing.T) {
