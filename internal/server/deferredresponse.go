@@ -12,8 +12,8 @@ import (
 )
 
 // Some responses are not read while their entry is applied (see state.Unread): large responses, all responses beyond
-// the first few MB of a batch, and those of clients whose memory account is under pressure. Each such response is read
-// afterward on its own goroutine, from the batch's view:
+// the first few MB of a batch, and responses to clients whose memory account is under pressure. Each such response is
+// read afterward on its own goroutine, from the batch's view:
 //
 //	apply goroutine                          goroutine
 //	---------------                          ---------

@@ -14,25 +14,26 @@
 //
 // # A read
 //
-// A serializable read uses the published view. A linearizable one first waits for a read-index
-// round (package readindex), unless this member is the leader and the only voter.
+// Package readsvc serves reads. Server only tells it whether a linearizable read can do without a read-index round,
+// which is the case if this member is the leader and the only voter (read.go).
 //
-// # Asynchronous requests
+// # Blocking
 //
-// Requests on the hot path are asynchronous: no goroutine waits for them (async.go). A Completion receives the
-// response together with the rest of its batch.
+// Each request has one method, which takes a caller.Call. If the call has no context, the method does not block:
+// the request is left pending, and its Completion receives the response together with the rest of its batch
+// (pending.go). If it cannot be served that way, the method returns caller.ErrWouldBlock before it has had any effect.
 //
 // # Permissions
 //
-// Package caller identifies the user of a request. Write permissions are checked when the write is
-// applied. Read permissions are checked both before and after the read.
+// Package caller identifies the user of a request. Write permissions are checked when the write is applied, and also
+// in advance, to keep unauthorized requests out of the raft log.
 //
 // # Limits
 //
 // At most maxApplyLag committed entries may wait to be applied, and replica.Config bounds the bytes of pending
-// proposals. Responses that are built while other requests wait are limited to 4 MiB per batch of entries or
-// reads. Streamed responses are limited to Config.ResponseBudget, of which each client gets a share (budget.go).
-// Every wait ends with the client's context, the request timeout or Stop.
+// proposals. Responses that are built while entries are applied are limited to 4 MiB per batch. The others are read
+// later and charged to their clients' memory accounts (deferredresponse.go). Every wait ends with the client's
+// context or Stop, and the wait for consensus also ends with the request timeout.
 //
 // # Subsystem
 //

@@ -146,7 +146,7 @@ func (c stalling) Respond(r caller.Response, err error) {
 	<-c.resume
 }
 
-// TestPendingReadsBuildLittle checks that of the reads whose rounds end together, only the first 4 MiB are built in
+// TestPendingReadsBuildLittle checks that when many reads resume together, only the first 4 MiB are built in
 // memory, apart from small responses.
 func TestPendingReadsBuildLittle(t *testing.T) {
 	f := newRoundsFixture(t, nil)

@@ -136,8 +136,8 @@ func (l *replyBatch) Flush() {
 	l.mu.Unlock()
 }
 
-// exchange carries the request of a hot call and its response. It is a remoteCall or a *localCall. The methods are
-// those of grpcserver.Call.
+// exchange carries the request of a hot call and its response. It is a remoteCall or a *localCall. See grpcserver.Call
+// for the exported methods.
 type exchange interface {
 	Context() context.Context
 	Message() []byte

@@ -12,7 +12,9 @@
 //	                                                     responses by pumps
 //	all others           method.go                       a goroutine for each call
 //
-// lists.go limits the memory used by large responses in the last group.
+// Each hot method is one function, which runs again on a goroutine if it would block. Local (local.go) calls the same
+// functions in process. Methods whose responses are built as a whole and may be large are wrapped by listing, which
+// keeps their memory reserved until the response has been sent.
 //
 // Order of checks for a unary call (gate.go): decode; capability; learner; client API version;
 // leader, if the client requires one; space quota; rules for the request itself; the server. A
