@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"time"
 
 	"keelson/internal/state/watch"
 )
@@ -21,6 +22,9 @@ func newPumped(h *watch.Hub) *pumped {
 	go p.run()
 	return p
 }
+
+// Retry implements watch.Owner. It is never called, because the stream has no memory account to wait for.
+func (p *pumped) Retry(time.Time) {}
 
 // These limit how much is taken from a stream in one turn. They are low, so that most changes need several turns.
 const (
