@@ -370,7 +370,8 @@ func TestTokensOfMembers(t *testing.T) {
 	result(c, "a login", later(func() error { token = login(t, l.Server, "ann", "a"); return nil }))
 	for _, nd := range c.all() {
 		must(t, result(c, "a read", later(func() error {
-			_, err := caller.Whole(nd.Reads.Range(caller.Blocking(withMeta("token", token)), rangeRequest(t, &pb.RangeRequest{Key: []byte("ann/1")})))
+			_, err := caller.Whole(nd.Reads.Range(caller.Blocking(withMeta("token", token)),
+				rangeRequest(t, &pb.RangeRequest{Key: []byte("ann/1")})))
 			return err
 		})))
 	}
@@ -460,7 +461,8 @@ func TestRejectedCallersCostNothing(t *testing.T) {
 		wantErr(t, row.who+" puts", err, row.want)
 		_, err = caller.Whole(f.Txn(caller.Blocking(row.ctx), txn))
 		wantErr(t, row.who+" runs a transaction", err, row.want)
-		_, err = caller.Whole(f.DeleteRange(caller.Blocking(row.ctx), &wire.DeleteRangeRequest{Raw: []byte("\x0a\x01b"), Key: []byte("b")}))
+		_, err = caller.Whole(f.DeleteRange(caller.Blocking(row.ctx),
+			&wire.DeleteRangeRequest{Raw: []byte("\x0a\x01b"), Key: []byte("b")}))
 		wantErr(t, row.who+" deletes", err, row.want)
 		_, _, err = f.Users.AuthRequest(row.ctx, wire.KindAuthRoleAdd, &pb.AuthRoleAddRequest{Name: "r"})
 		wantErr(t, row.who+" adds a role", err, row.want)

@@ -67,7 +67,8 @@ func TestRightsChangeMeanwhile(t *testing.T) {
 	}
 	write := func(value string) {
 		t.Helper()
-		_, err := caller.Whole(f.Put(caller.Blocking(root), putRequest(t, &pb.PutRequest{Key: []byte("ann/1"), Value: []byte(value)})))
+		_, err := caller.Whole(f.Put(caller.Blocking(root),
+			putRequest(t, &pb.PutRequest{Key: []byte("ann/1"), Value: []byte(value)})))
 		must(t, err)
 	}
 	key := []byte("ann/1")
@@ -229,7 +230,8 @@ func TestLoginChangesMeanwhile(t *testing.T) {
 			r, err := f.Users.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: "ann", Password: "a"})
 			wantErr(t, "the login", err, c.want)
 			if err == nil { // and the token has the current permissions
-				_, err := caller.Whole(f.Reads.Range(caller.Blocking(withMeta("token", r.Token)), rangeRequest(t, &pb.RangeRequest{Key: []byte("ann/1")})))
+				_, err := caller.Whole(f.Reads.Range(caller.Blocking(withMeta("token", r.Token)),
+					rangeRequest(t, &pb.RangeRequest{Key: []byte("ann/1")})))
 				wantErr(t, "a read", err, errs.ErrPermissionDenied)
 			}
 		})

@@ -118,14 +118,17 @@ func (c *testCluster) mustReject(nd *node) {
 	stopped := map[string]func() error{
 		"put": func() error { return nd.put(&pb.PutRequest{Key: key}) },
 		"delete": func() error {
-			return free(caller.Whole(nd.write(caller.Blocking(ctx), wire.KindDeleteRange, encoded(c.t, &pb.DeleteRangeRequest{Key: key}))))
+			return free(caller.Whole(nd.write(caller.Blocking(ctx), wire.KindDeleteRange,
+				encoded(c.t, &pb.DeleteRangeRequest{Key: key}))))
 		},
 		"compact": func() error {
-			return free(caller.Whole(nd.write(caller.Blocking(ctx), wire.KindCompaction, encoded(c.t, &pb.CompactionRequest{Revision: 2}))))
+			return free(caller.Whole(nd.write(caller.Blocking(ctx), wire.KindCompaction,
+				encoded(c.t, &pb.CompactionRequest{Revision: 2}))))
 		},
 		"txn": func() error {
-			return free(caller.Whole(nd.write(caller.Blocking(ctx), wire.KindTxn, encoded(c.t, &pb.TxnRequest{Success: []*pb.RequestOp{
-				{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}}}))))
+			return free(caller.Whole(nd.write(caller.Blocking(ctx), wire.KindTxn,
+				encoded(c.t, &pb.TxnRequest{Success: []*pb.RequestOp{
+					{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}}}))))
 		},
 		"range through the log": func() error {
 			return free(caller.Whole(nd.write(caller.Blocking(ctx), wire.KindRange, encoded(c.t, &pb.RangeRequest{Key: key}))))

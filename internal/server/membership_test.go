@@ -422,7 +422,8 @@ func TestLearnerIsReady(t *testing.T) {
 		t.Fatalf("IsLearner() = %v on the learner and %v on the voter, want true and false",
 			learner.IsLearner(), c.nodes[0].IsLearner())
 	}
-	fr, err := caller.Whole(learner.Reads.Range(caller.Blocking(t.Context()), &wire.RangeRequest{Key: []byte("k"), Serializable: true}))
+	fr, err := caller.Whole(learner.Reads.Range(caller.Blocking(t.Context()),
+		&wire.RangeRequest{Key: []byte("k"), Serializable: true}))
 	must(t, err)
 	fr.Free()
 }

@@ -59,8 +59,8 @@ func (s *recipe) leaseOf(ctx context.Context, id base.LeaseID) (base.LeaseID, er
 // bounds of its prefix, and in the key that it watches.
 const nameCopies = 6
 
-// chargeWait charges the copies that a call holds while it waits or observes, which may take indefinitely. The transport
-// has charged the request itself, and stops accepting requests from a client that is under pressure.
+// chargeWait charges the copies that a call holds while it waits or observes, which may take indefinitely. The
+// transport has charged the request itself, and stops accepting requests from a client that is under pressure.
 func chargeWait(ctx context.Context, name, value []byte) (release func()) {
 	account, bytes := memory.FromContext(ctx), nameCopies*len(name)+len(value)
 	account.Add(memory.Requests, bytes)

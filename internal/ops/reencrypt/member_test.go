@@ -93,7 +93,8 @@ func (s *harness) stop() {
 func (s *harness) put() {
 	s.t.Helper()
 	for i := range 100 {
-		_, err := caller.Whole(s.Server.Put(caller.Blocking(s.t.Context()), &wire.PutRequest{Key: []byte{byte(i)}, Value: make([]byte, 300)}))
+		_, err := caller.Whole(s.Server.Put(caller.Blocking(s.t.Context()),
+			&wire.PutRequest{Key: []byte{byte(i)}, Value: make([]byte, 300)}))
 		must(s.t, err)
 	}
 }

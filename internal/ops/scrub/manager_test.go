@@ -62,7 +62,8 @@ func start(t *testing.T, disk *memfs.Mem, key string) *app.Member {
 func put(t *testing.T, m *app.Member) {
 	t.Helper()
 	for i := range 100 {
-		_, err := caller.Whole(m.Server.Put(caller.Blocking(t.Context()), &wire.PutRequest{Key: []byte{byte(i)}, Value: make([]byte, 300)}))
+		_, err := caller.Whole(m.Server.Put(caller.Blocking(t.Context()),
+			&wire.PutRequest{Key: []byte{byte(i)}, Value: make([]byte, 300)}))
 		must(t, err)
 	}
 	must(t, m.Server.TakeCheckpoint(t.Context(), 1))
