@@ -33,7 +33,7 @@ func ClientNote(a *keelsonv1.TopResponse, w *keelsonv1.Work) string {
 		work = fmt.Sprintf("causes %d %% of the load", n)
 	}
 	if n := Share(w.MemoryBytes, a.MemoryBudgetBytes); n >= largeMemoryPercent && a.MemoryBudgetBytes > 0 {
-		memory = fmt.Sprintf("holds %d %% of the memory for clients", n)
+		memory = fmt.Sprintf("holds %d %% of the memory budget", n)
 	}
 	if w.KeyWatchers > many {
 		watchers = fmt.Sprintf("watches %s single keys: consider one prefix watch instead", humanize.Comma(w.KeyWatchers))

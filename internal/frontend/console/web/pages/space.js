@@ -32,10 +32,10 @@ function Work({ title, rows, load: { seconds, total } }) {
   return rows.length > 0 && html`<div class="after"><${Table} rows=${rows} id=${w => w.name} hint=${w => w.hint} limit=${5} what=${title.toLowerCase()} columns=${[
     { title, width: 14, sort: w => w.name, cell: w => clients ? html`<${Client} name=${w.name} />` : html`<${Key} text=${w.name} max="32" />` },
     figure('Requests/s', 5.5, 'requests', (n = 0) => rate(n / seconds), 't2 wide'), figure('Written/s', 5, 'written_bytes', perSecond, 't2 wide'),
-    figure('Read/s', 5, 'read_bytes', perSecond, 't2 wide'), figure('CPU', 3.5, 'cpu_us', (n, w) => amber(w.hint, percent(Math.min(n ?? 0, total.cpu_us), total.cpu_us))),
+    figure('Read/s', 5, 'read_bytes', perSecond, 't2 wide'), figure('CPU', 3.5, 'cpu_us', (n, w) => amber(n && w.hint, percent(Math.min(n ?? 0, total.cpu_us), total.cpu_us))),
     { width: 4.5, look: 'wide', cell: w => html`<${Bar} value=${w.cpu_us} of=${total.cpu_us} />` },
-    clients ? figure('Memory', 5, 'memory_bytes', n => n ? bytes(n) : orNone(n), 't2 wide') : { width: 5, look: 'wide', cell: () => '' },
-    ...clients ? [figure('Watchers', 5.5, 'watchers', n => orNone(n), 't2 wider'), figure('Slow', 5, 'slow', n => orNone(n), 't2 wider')] : [{ width: 10.5, look: 'wider', cell: () => '' }]]} /></div>`
+    clients ? figure('Memory', 4.5, 'memory_bytes', n => n ? bytes(n) : orNone(n), 't2 wide') : { width: 4.5, look: 'wide', cell: () => '' },
+    ...clients ? [figure('Watchers', 4.5, 'watchers', n => orNone(n), 't2 wider'), figure('Slow', 3, 'slow', n => orNone(n), 't2 wider')] : [{ width: 7.5, look: 'wider', cell: () => '' }]]} /></div>`
 }
 
 const slowColumns = [
