@@ -351,6 +351,7 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 			SegmentBytes: m.out.Sizes.RevlogSegmentBytes, TailBytes: m.out.Sizes.RevlogTailBytes,
 		},
 		HashBytes: hashedBytes(m.cfg),
+		RunBytes:  int(m.plan.sortRun),
 		Admission: admission.Config{Fair: m.cfg.Admission.Fair, MaxQueueTime: m.cfg.Admission.MaxQueueTime,
 			Processors: runtime.GOMAXPROCS(0), HideKeys: !m.cfg.LogKeys, Writes: m.out.Sizes.WindowWrites,
 			WindowBytes: m.plan.writeWindow, OnContention: m.out.OnContention},

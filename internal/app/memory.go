@@ -38,6 +38,8 @@ type memoryPlan struct {
 	sendQueue int64 // messages that wait for one stream to a peer
 	reading   int64 // messages from peers that have not arrived completely
 
+	// Rare work.
+	sortRun  int64 // rebuilding the index sorts up to four runs at once
 	decoding int64 // the console does not decode a Kubernetes object that could need more
 }
 
@@ -72,6 +74,7 @@ func planMemory(cfg *config.Config) memoryPlan {
 		sendQueue: part(8, 64),
 		reading:   min(max(part(4, 1024), 8*message), 1<<30),
 
+		sortRun:  part(64, 16),
 		decoding: part(4, 256),
 	}
 	if strings.HasPrefix(cfg.Backup.URL, "s3:") {

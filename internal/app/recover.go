@@ -420,6 +420,7 @@ func (rc *recoverer) openStores(r *recovered, ck *checkpoint.Checkpoint) (err er
 	kv := mvcc.Config{
 		Logger:       rc.logger,
 		HashMaxBytes: hashedBytes(rc.cfg),
+		RunBytes:     int(planMemory(rc.cfg).sortRun),
 		FS:           r.files(rc.fs),
 		IndexFile:    path.Join(r.snapDir, mvcc.IndexFileName),
 	}

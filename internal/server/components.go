@@ -163,7 +163,7 @@ func (s *Server) Bind(r *replica.Replica) {
 	s.CatchUp = catchup.New(catchup.Config{
 		Member: catchupMember{s}, Machine: c.Machine, Replica: r, Peers: s.peers, Metrics: c.Metrics,
 		Life: s.life, Clock: c.Clock, Logger: s.log, FS: c.FS, SnapDir: c.SnapDir,
-		Transfer: c.Receive, HashBytes: c.HashBytes, FreeSpace: s.purgeRaftLog,
+		Transfer: c.Receive, HashBytes: c.HashBytes, RunBytes: c.RunBytes, FreeSpace: s.purgeRaftLog,
 		Diverged:   s.HashCheck.SignalOutvoted,
 		IsOutvoted: func() bool { return s.HashCheck.Equality().Outvoted },
 	})

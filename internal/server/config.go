@@ -109,6 +109,7 @@ type Config struct {
 	// Options for snapshots received from other members.
 	Receive   transfer.Options // StateDir defaults to the parent of SnapDir
 	HashBytes int64            // mvcc.Config.HashMaxBytes
+	RunBytes  int              // mvcc.Config.RunBytes
 }
 
 // Metrics are the metrics that a Server sets. They are called from many goroutines.

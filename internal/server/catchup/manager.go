@@ -40,6 +40,7 @@ type Config struct {
 	// If StateDir is empty, the parent of SnapDir is used.
 	Transfer  transfer.Options
 	HashBytes int64 // mvcc.Config.HashMaxBytes
+	RunBytes  int   // mvcc.Config.RunBytes
 	// FreeSpace deletes files that the member can do without. It is called when a snapshot did not
 	// fit on the disk, and may be nil.
 	FreeSpace func()

@@ -106,7 +106,8 @@ func (m *Manager) prepare(r *Received) (err error) {
 	if err := m.cfg.Member.CheckVersion(s.Members.Version()); err != nil {
 		return err
 	}
-	if s.KV, err = r.Incoming.Open(mvcc.Config{Logger: m.cfg.Logger, HashMaxBytes: m.cfg.HashBytes}); err != nil {
+	kv := mvcc.Config{Logger: m.cfg.Logger, HashMaxBytes: m.cfg.HashBytes, RunBytes: m.cfg.RunBytes}
+	if s.KV, err = r.Incoming.Open(kv); err != nil {
 		return err
 	}
 	if err := m.checkHistory(s.KV); err != nil {

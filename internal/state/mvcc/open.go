@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -58,7 +59,7 @@ func (s *Store) openIndex(p Position) (last int64, err error) {
 			}
 		}
 	}
-	runs, err := readRuns(s.log.Metas, 0, runBytes)
+	runs, err := readRuns(s.log.Metas, 0, cmp.Or(s.cfg.RunBytes, runBytes))
 	if err != nil {
 		return 0, err
 	}
@@ -104,7 +105,7 @@ func (s *Store) loadIndex(p Position) (last int64, err error) {
 		return 0, fmt.Errorf("it is at revision %d, compacted at %d, but the checkpoint is at %d, compacted at %d",
 			x.Revision, x.CompactRev, p.Revision, p.CompactRev)
 	}
-	runs, err := readRuns(s.log.Metas, x.Revision, runBytes)
+	runs, err := readRuns(s.log.Metas, x.Revision, cmp.Or(s.cfg.RunBytes, runBytes))
 	if err != nil {
 		return 0, err
 	}

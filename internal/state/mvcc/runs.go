@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// runBytes is the amount of memory used to sort one run. The encoded run is about a sixth of this size.
+	// runBytes is the default memory for sorting one run. The encoded run is about a sixth of this size.
 	runBytes = 16 << 20
 	// versionBytes is the size of a version and its keyDigit.
 	versionBytes = 64

@@ -27,6 +27,9 @@ type Config struct {
 	// HashMaxBytes disables compaction hashes while the log has more live bytes than this. Zero means
 	// no limit.
 	HashMaxBytes int64
+	// RunBytes is the size of the runs that Open sorts to rebuild the index, or 0 for the default. Sorting takes up to
+	// seven times as much memory.
+	RunBytes int
 	// FS and IndexFile locate an index file written by Image.Write, which need not exist. If IndexFile
 	// is empty, no index file is used.
 	FS        vfs.FS
