@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base/memory"
 )
@@ -489,6 +491,20 @@ func TestHiddenMemoryIsCharged(t *testing.T) {
 			id := c.call("/test.Inline/Get", "")
 			c.must(c.fr.WriteWindowUpdate(id, size+prefixBytes-1))
 			c.until("data 1 end=false 4 bytes")
+		},
+		"a message whose sender waits": func(_ *testing.T, c *rawClient) {
+			id := c.open(false, "/test.Echo/Bidi")
+			encoded, err := proto.Marshal(value(string(pattern(3 * size / 5))))
+			c.must(err)
+			for range 2 { // the first is queued
+				message := framed(string(encoded))
+				c.must(c.fr.WriteData(id, false, message[:100]))
+				synctest.Wait()
+				for part := range slices.Chunk(message[100:], maxFrameBytes) {
+					c.must(c.fr.WriteData(id, false, part))
+				}
+				synctest.Wait()
+			}
 		},
 		"a long compressed request": func(t *testing.T, c *rawClient) {
 			message := gzipped(t, string(make([]byte, 2*size)))

@@ -86,11 +86,11 @@ func (ss *serverStream) SendMsg(m any) error {
 
 // send queues a message and takes over the caller's reference to buf.
 func (ss *serverStream) send(buf mem.Buffer) error {
-	if err := ss.s.awaitQueueSpace(); err != nil {
+	c := ss.s.conn
+	if err := ss.s.awaitQueueSpaceFor(buf.Len()); err != nil {
 		buf.Free()
 		return err
 	}
-	c := ss.s.conn
 	c.mu.Lock()
 	defer c.unlockAndNotify()
 	if ss.s.state.closed || ss.s.response.ended {
