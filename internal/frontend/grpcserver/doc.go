@@ -27,14 +27,20 @@
 // A grpc-go client sees the behavior of grpc-go's server: the same statuses, error texts,
 // metadata, deadlines, keepalive, GOAWAY and compression.
 //
-// Every queue has a limit (limits.go). A client that does not read, or that sends too much, can use
-// only a limited amount of memory before its calls wait or its connection is closed. Other connections
-// are not delayed. These are the default limits for all connections together:
+// What a connection holds is charged to its account in Config.Memory (ADR 11). If the account is short of memory,
+// the client is slowed down, and other connections are not delayed:
 //
-//	incomplete requests   1 GiB     further calls fail with RESOURCE_EXHAUSTED
-//	header lists          256 MiB   further calls fail with RESOURCE_EXHAUSTED
-//	queued responses      1 GiB     further calls wait on connections that have queued responses
-//	requests in flight    64 MiB    further calls wait; the limit per connection is 16 MiB
+//	the account must wait    small stream windows and few new streams; a long request waits for its memory;
+//	                         calls start a few at a time
+//	the account is full      no additional streams; what exceeds the announced limits gets REFUSED_STREAM
+//	others need the memory   streams that have stalled are reset, and started writes only after a minute
+//	the budget is used up    GOAWAY; started writes get a second to finish, and all other streams are reset
+//
+// REFUSED_STREAM is sent only for calls that have not started or are read-only, because clients repeat them. Calls that
+// block, as for a lock, can fill an account. Further calls on that connection then wait until one of them ends.
+//
+// Work has limits of its own (limits.go). By default, calls are deferred while their connection has 16 MiB of requests
+// in flight, or all connections together have 64 MiB.
 //
 // An inline unary call allocates no memory on a connection that has served some calls before.
 //
@@ -50,8 +56,8 @@
 //
 // # Files
 //
-// Each file calls only the files listed below it. Calls in the other direction go through callbacks:
-// messageReceiver, notifications and timers.
+// Each file calls only the files listed below it, and those that deal with memory. Calls in the other direction go
+// through callbacks: messageReceiver, notifications and timers.
 //
 //	server, conn                       listeners, connections
 //	reader, dispatch                   the read loop, frames by type
@@ -59,7 +65,9 @@
 //	data, messages                     DATA is split into messages
 //	control, keepalive, ticks          SETTINGS, PING and other control frames; timers
 //
-//	startcall, call                    inline unary calls
+//	charges, pressure, reclaim         memory: what is charged, throttling, resets and eviction
+//
+//	startcall, call                    deferred requests, inline unary calls
 //	inlinestream                       inline streams
 //	registered, serverstream,
 //	registeredstream                   grpc-go handlers
@@ -72,7 +80,7 @@
 //	close                              stream errors, connection errors, the end of a stream
 //	chunks, sendqueue, sendwindow      flow control for what the server sends
 //	recvwindow                         flow control for what the client sends
-//	goaway, floods, budget             graceful drain, rate limits, memory limits
+//	goaway, floods, limits             graceful drain, rate limits, limits on work
 //
 //	stream                             the stream type, and the table of open streams
 //	output, notify, timers             helpers that the methods of conn use under conn.mu

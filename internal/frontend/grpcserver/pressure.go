@@ -16,8 +16,8 @@ import (
 //   - calls start a few at a time (startcall.go), and responses are produced in small chunks (chunks.go)
 //
 // Requests that were on their way are kept. If the account becomes full anyway, the limit on streams stops rising, and
-// streams beyond that limit are refused. grpc-go sends a refused call again, but only once, so a client that obeys
-// the settings must never be refused.
+// streams beyond that limit are refused. grpc-go sends a refused call again, but only once, so a client that has seen
+// the settings and obeys them must not be refused.
 const (
 	throttledWindowBytes = 1 << 10
 	// throttledStreams is so small that the pending requests of a connection fit into its guaranteed share.
