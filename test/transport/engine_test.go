@@ -51,6 +51,7 @@ type serverConfig struct {
 	Streams  uint32 // limit of open streams per connection
 	Pages    bool   // also serve pages, if the engine can
 	Restless bool   // ping idle clients every second, with a timeout of a second
+	Memory   int64  // the budget of Keelson's engine in bytes, or 0 for minBudget
 	counts   *counters
 }
 

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"net"
 
 	"go.uber.org/zap"
@@ -8,15 +9,21 @@ import (
 	"google.golang.org/grpc/interop"
 
 	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
 	"keelson/internal/frontend/grpcserver"
 )
+
+// minBudget is the least memory that a member gives to its clients.
+const minBudget = 32 << 20
 
 // serveKeelson starts Keelson's engine with the limits that a member configures. All other limits keep the
 // engine's defaults, as in production.
 func serveKeelson(c serverConfig, plain, secure net.Listener) running {
 	every, timeout := c.keepAlive()
+	budget := memory.New(memory.Config{Total: max(c.Memory, minBudget), Clock: clock.Real{}})
+	go budget.Run(context.Background()) // until the process exits
 	config := grpcserver.Config{
-		Clock: clock.Real{}, Logger: zap.NewNop(),
+		Clock: clock.Real{}, Logger: zap.NewNop(), Memory: budget,
 		MaxRecvBytes: maxRecvBytes, MaxConcurrentStreams: c.Streams,
 		KeepAliveMinTime: keepAliveMinTime, KeepAliveInterval: every, KeepAliveTimeout: timeout,
 		ConnInfo: func(c net.Conn) credentials.AuthInfo {

@@ -18,7 +18,12 @@ func TestBackPressure(t *testing.T) {
 		for _, method := range []string{ordinaryUnary, inlineUnary} {
 			for _, security := range []string{"plaintext", "tls"} {
 				t.Run(engine+method+"/"+security, func(t *testing.T) {
-					s := start(t, serverConfig{Engine: engine, Streams: 1000})
+					config := serverConfig{Engine: engine, Streams: 1000}
+					if method == ordinaryUnary {
+						// Unlike a member's handlers, these build their responses without reserving memory first.
+						config.Memory = 2 * calls * size
+					}
+					s := start(t, config)
 					v := newCaller(t, s)
 					v.start()
 					w := s.wire(t, security == "tls")
