@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +20,8 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/peer"
+
+	"keelson/internal/base/memory"
 )
 
 // rejection is a Front's report of a rejected connection.
@@ -251,5 +254,40 @@ func TestShutdownDuringHandshake(t *testing.T) {
 	case r := <-f.rejected:
 		t.Errorf("got rejection %v, want none during shutdown", r)
 	default:
+	}
+}
+
+// TestChargedTLSConnections checks the context of a request over TLS, and that an unread response can be reset.
+func TestChargedTLSConnections(t *testing.T) {
+	for _, h2 := range []bool{false, true} {
+		owners, failed := make(chan memory.Owner, 1), make(chan struct{})
+		f := newSecureFront(t, func(c *FrontConfig) {
+			c.GRPC, c.Memory = nil, memory.New(memory.Config{Total: 1 << 30, Clock: c.Clock})
+			c.HTTP = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				defer close(failed)
+				p, _ := peer.FromContext(r.Context())
+				held := memory.FromContext(r.Context()).Held()
+				if p.AuthInfo == nil || held < tlsBytes+httpBytes || (r.ProtoMajor == 2) != h2 {
+					t.Errorf("%s: got TLS state %v and %d bytes held, want a state and the cost of TLS and HTTP",
+						r.Proto, p.AuthInfo, held)
+				}
+				owners <- r.Context().Value(accountedKey{}).(*accounted)
+				var err error
+				for piece := make([]byte, 1<<20); err == nil; {
+					_, err = w.Write(piece)
+				}
+			})
+		})
+		transport := &http.Transport{TLSClientConfig: f.tls(), ForceAttemptHTTP2: h2}
+		resp, err := (&http.Client{Transport: transport}).Get("https://" + f.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for owner := <-owners; !owner.ResetStalled(10 * time.Millisecond); {
+			runtime.Gosched()
+		}
+		<-failed
+		resp.Body.Close()
+		transport.CloseIdleConnections()
 	}
 }

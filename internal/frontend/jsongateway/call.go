@@ -103,11 +103,11 @@ func (c *call) serveSingle() {
 		c.in.held.settle()
 	}
 	c.ctx = c.in.held.sameRequest(c.ctx)
-	if err := c.checkToken(); err != nil {
+	if err := c.checkStart(); err != nil {
 		c.writeError(err, nil)
 		return
 	}
-	err = c.check(request)
+	err = c.checkSize(request)
 	switch {
 	case c.route.kind == serverStream && err == nil:
 		c.endStream(c.cfg.Services.Stream(c.ctx, c.route.method, request, func(r caller.Response) error {
@@ -122,9 +122,12 @@ func (c *call) serveSingle() {
 	}
 }
 
-// checkToken returns grpc-go's error for a token that cannot be sent as metadata. AnnotateContext drops other such
-// values.
-func (c *call) checkToken() error {
+// checkStart returns the error of a call that grpc-go would not even start: its deadline has passed, or its token
+// cannot be sent as metadata. AnnotateContext drops other such values.
+func (c *call) checkStart() error {
+	if err := c.ctx.Err(); err != nil {
+		return status.FromContextError(err).Err()
+	}
 	for _, token := range c.r.Header["Authorization"] {
 		if strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }) {
 			return status.Error(codes.Internal,
@@ -134,11 +137,8 @@ func (c *call) checkToken() error {
 	return nil
 }
 
-// check returns the error that gRPC would return without calling the method, if there is one.
-func (c *call) check(request []byte) error {
-	if err := c.ctx.Err(); err != nil {
-		return status.FromContextError(err).Err()
-	}
+// checkSize returns gRPC's error for a request that is too large.
+func (c *call) checkSize(request []byte) error {
 	if len(request) > c.cfg.MaxMessageBytes {
 		return status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)",
 			len(request), c.cfg.MaxMessageBytes)
@@ -195,7 +195,7 @@ func (c *call) writeError(err error, trailer metadata.MD) {
 
 // serveBidi serves a method that takes any number of requests.
 func (c *call) serveBidi() {
-	if err := c.checkToken(); err != nil {
+	if err := c.checkStart(); err != nil {
 		c.writeError(err, nil)
 		return
 	}
@@ -245,7 +245,7 @@ func (c *call) forwardAll(stream caller.Stream) {
 }
 
 func (c *call) forward(stream caller.Stream, request []byte) error {
-	if err := c.check(request); err != nil {
+	if err := c.checkSize(request); err != nil {
 		return err
 	}
 	return stream.Send(request)

@@ -51,7 +51,8 @@ func randomValue(r *rand.Rand, d protoreflect.FieldDescriptor, empty protoreflec
 		}
 		return protoreflect.ValueOf(b)
 	case protoreflect.StringKind:
-		return protoreflect.ValueOf(strings.Repeat([]string{"aé😀", "\"\\/\b\f\n\r\t\x01\x7f<>&\u2028\ufffd"}[n%2], int(n%30)))
+		texts := []string{"aé😀", "\"\\/\b\f\n\r\t\x01\x7f<>&\u2028\ufffd"}
+		return protoreflect.ValueOf(strings.Repeat(texts[n%2], int(n%30)))
 	case protoreflect.EnumKind:
 		return protoreflect.ValueOf(protoreflect.EnumNumber(n%8) - 1)
 	}

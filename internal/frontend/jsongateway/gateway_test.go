@@ -116,7 +116,7 @@ func TestMetadata(t *testing.T) {
 	}
 }
 
-// TestCertificateIsIgnored checks that every call is marked as the gateway's. In etcd that depends on the Accept header.
+// TestCertificateIsIgnored checks that every call is marked as the gateway's, even without an Accept header.
 func TestCertificateIsIgnored(t *testing.T) {
 	f, _, url := newTestGateway(t)
 	post(t, url+"/v3/kv/range", "{}") // Go's client sends no Accept header
@@ -125,7 +125,7 @@ func TestCertificateIsIgnored(t *testing.T) {
 	}
 }
 
-// TestSameAsGeneratedGateway compares whole responses with those of the code that etcd runs.
+// TestSameAsGeneratedGateway compares whole responses with what etcd's generated code sends.
 func TestSameAsGeneratedGateway(t *testing.T) {
 	_, conn := dialFake(t)
 	generated := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler))
@@ -143,7 +143,8 @@ func TestSameAsGeneratedGateway(t *testing.T) {
 		for _, length := range []int64{int64(len(body)), -1} {
 			var responses [2]string
 			for i, h := range []http.Handler{g, generated} {
-				w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
+				w := httptest.NewRecorder()
+				r := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
 				r.ContentLength = length
 				for line := range strings.Lines(header) {
 					name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
@@ -152,7 +153,8 @@ func TestSameAsGeneratedGateway(t *testing.T) {
 				h.ServeHTTP(w, r)
 				resp := w.Result()
 				slices.Sort(resp.Header["Trailer"])
-				responses[i] = fmt.Sprintln(w.Code, resp.Header, strings.ReplaceAll(w.Body.String(), ", ", ","), resp.Trailer)
+				text := strings.ReplaceAll(w.Body.String(), ", ", ",") // protojson adds spaces in some builds
+				responses[i] = fmt.Sprintln(w.Code, resp.Header, text, resp.Trailer)
 			}
 			if responses[0] != responses[1] {
 				t.Errorf("%s %s %.80q with %q:\n got %s want %s", method, path, body, header, responses[0], responses[1])
@@ -176,6 +178,7 @@ func TestSameAsGeneratedGateway(t *testing.T) {
 		`{"x":"` + strings.Repeat("x", 3*smallBytes) + `"}{"ID":2}{"ID":3}`,
 	} {
 		compare("POST", "/v3/lease/keepalive", body, "")
+		compare("POST", "/v3/lease/keepalive", body, "Grpc-Timeout: 1n")
 	}
 	paths := []string{"/v3/kv/range/", "/v3/kv", "/v3/kv/rangestream", "/v3/kv/lease/revoke"}
 	for path := range g.routes {

@@ -64,8 +64,9 @@ func (t *routeTable) addFile(file protoreflect.FileDescriptor, pathsOf func(prot
 			case m.IsStreamingServer():
 				kind = serverStream
 			}
+			name := "/" + string(service.FullName()) + "/" + string(m.Name())
 			for _, path := range pathsOf(m) {
-				t.byPath[path] = t.route("/"+string(service.FullName())+"/"+string(m.Name()), m.Input(), m.Output(), kind)
+				t.byPath[path] = t.route(name, m.Input(), m.Output(), kind)
 			}
 		}
 	}

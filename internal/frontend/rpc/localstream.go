@@ -93,7 +93,7 @@ type localStream struct {
 	mu struct {
 		sync.Mutex
 		queue      []localMessage
-		queued     int           // unread bytes, including those of the response that Recv returned last
+		queued     int           // unread bytes, including the response that Recv returned last
 		charged    int           // what the queue and that response are charged
 		end        error         // io.EOF or a status; nil while the stream is open
 		finished   bool          // the handler has ended the stream
