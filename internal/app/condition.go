@@ -13,7 +13,7 @@ import (
 // When the member withdraws from service, it closes all connections, and the listeners reject new gRPC
 // connections. Returning errors would not be enough, because etcd's clients spread their calls over all
 // connected endpoints and do not retry writes. Closing the connections also ends watches, keepalive streams
-// and lock waits, including those from JSON clients, just as when etcd exits.
+// and lock waits, just as when etcd exits. The calls of JSON clients are ended too.
 func (n *Node) followCondition() func() {
 	wasWithdrawn := false
 	return func() {
@@ -21,6 +21,9 @@ func (n *Node) followCondition() func() {
 		withdrawn := n.member.Server.Health.Withdrawn()
 		if withdrawn && !wasWithdrawn {
 			n.grpc.Disconnect()
+			if g := n.gateway.Load(); g != nil {
+				g.EndCalls()
+			}
 		}
 		wasWithdrawn = withdrawn
 	}

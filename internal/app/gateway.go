@@ -7,11 +7,11 @@ import (
 )
 
 // openGateway creates the JSON gateway, unless it is disabled.
-func (n *Node) openGateway() (err error) {
+func (n *Node) openGateway() error {
 	if !n.cfg.GRPC.Gateway {
 		return nil
 	}
-	n.gateway, err = jsongateway.New(jsongateway.Config{
+	g, err := jsongateway.New(jsongateway.Config{
 		Services:        n.services,
 		Status:          rpc.Status,
 		Identify:        n.member.Server.Callers().Identity,
@@ -19,13 +19,14 @@ func (n *Node) openGateway() (err error) {
 		Clock:           n.out.Clock,
 		Logger:          n.out.Logger,
 	})
+	n.gateway.Store(g)
 	return err
 }
 
 // withGateway adds the gateway to the pages of a client listener.
 func (n *Node) withGateway(pages httpserver.Config) httpserver.Config {
-	if n.gateway != nil {
-		pages.Gateway = n.gateway
+	if g := n.gateway.Load(); g != nil {
+		pages.Gateway = g
 		pages.IgnoresNames = func() bool {
 			return n.cfg.ClientTLS.ClientCertAuth && n.member.Server.Machine().Auth.View().Enabled()
 		}
@@ -35,7 +36,7 @@ func (n *Node) withGateway(pages httpserver.Config) httpserver.Config {
 
 // closeGateway is called after the client connections have been closed.
 func (n *Node) closeGateway() {
-	if n.gateway != nil {
-		n.gateway.Close()
+	if g := n.gateway.Load(); g != nil {
+		g.Close()
 	}
 }

@@ -36,9 +36,9 @@ type Node struct {
 	otherHTTP2 atomic.Pointer[http.Handler]
 	health     *grpcHealth
 	console    *webConsole
-	services   *rpc.Local             // the services of the gRPC server, for calls in process
-	gateway    *jsongateway.Gateway   // nil if disabled
-	tracing    *observability.Tracing // nil if disabled
+	services   *rpc.Local                          // the services of the gRPC server, for calls in process
+	gateway    atomic.Pointer[jsongateway.Gateway] // nil if disabled, and until clients are served
+	tracing    *observability.Tracing              // nil if disabled
 
 	peers, clients, metrics []bound
 	consoles                []bound

@@ -166,7 +166,7 @@ func (c *accounted) Read(p []byte) (n int, err error) {
 	inHeaders, read, owed := c.mu.inHeaders, c.mu.read, c.mu.read-c.mu.charged
 	c.mu.charged = read
 	if read > 0 && c.mu.headers == nil {
-		c.mu.headers = c.account.Reserve(memory.Requests)
+		c.mu.headers = c.account.ReserveArrival()
 	}
 	headers := c.mu.headers
 	c.mu.Unlock()
@@ -176,7 +176,7 @@ func (c *accounted) Read(p []byte) (n int, err error) {
 
 	if read <= ordinaryHeaderBytes {
 		headers.Add(owed * headerFactor)
-	} else if headers.Grow(context.Background(), max(1, owed*headerFactor)) != nil { // Close ends the wait
+	} else if headers.Grow(context.Background(), owed*headerFactor) != nil { // Close ends the wait
 		return 0, net.ErrClosed
 	}
 	p = p[:min(len(p), headerPieceBytes)]

@@ -1,6 +1,7 @@
 package jsongateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"keelson/internal/base/errs"
 	"keelson/internal/base/memory"
 	"keelson/internal/server/caller"
 )
@@ -40,14 +42,17 @@ var grpcContentType = metadata.Pairs("content-type", "application/grpc")
 
 // serve serves a request for a route.
 func (g *Gateway) serve(t *route, w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(r.Context())
+	defer cancel(nil)
 	c := &call{Gateway: g, route: t, w: w, r: r}
+	g.track(c, cancel)
+	defer g.untrack(c)
 	if err := c.describeClient(ctx); err != nil {
 		runtime.HTTPError(ctx, g.mux, marshaler, w, r, err)
 		return
 	}
 	c.in = requestReader{gateway: g, schema: t.request, body: r.Body, length: r.ContentLength}
+	c.in.ctx, c.in.held = c.ctx, newArrival(ctx)
 	if t.kind != unary {
 		account := memory.FromContext(ctx)
 		account.Add(memory.Requests, streamBytes)
@@ -92,17 +97,15 @@ func (c *call) describeClient(ctx context.Context) error {
 
 // serveSingle serves a method that takes one request.
 func (c *call) serveSingle() {
-	c.in.ctx, c.in.held = c.ctx, newHolding(c.ctx, memory.Requests)
 	defer c.in.held.close()
 	request, err := c.in.only()
 	if err != nil {
 		c.writeError(status.Error(codes.InvalidArgument, err.Error()), nil)
 		return
 	}
-	if c.route.kind != unary {
-		c.in.held.settle()
-	}
-	c.ctx = c.in.held.sameRequest(c.ctx)
+	c.in.held.arrived()
+	// The service's reservations and those for converting its response must not wait for each other.
+	c.ctx = memory.WithRequest(c.ctx, memory.Reserve(c.ctx, memory.Responses))
 	if err := c.checkStart(); err != nil {
 		c.writeError(err, nil)
 		return
@@ -125,8 +128,8 @@ func (c *call) serveSingle() {
 // checkStart returns the error of a call that grpc-go would not even start: its deadline has passed, or its token
 // cannot be sent as metadata. AnnotateContext drops other such values.
 func (c *call) checkStart() error {
-	if err := c.ctx.Err(); err != nil {
-		return status.FromContextError(err).Err()
+	if err := c.ended(); err != nil {
+		return err
 	}
 	for _, token := range c.r.Header["Authorization"] {
 		if strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }) {
@@ -135,6 +138,14 @@ func (c *call) checkStart() error {
 		}
 	}
 	return nil
+}
+
+// ended returns the status for the end of the call's context, or nil if the context has not ended.
+func (c *call) ended() error {
+	if cause := context.Cause(c.ctx); errors.Is(cause, errs.ErrStopped) {
+		return c.cfg.Status(cause)
+	}
+	return status.FromContextError(c.ctx.Err()).Err()
 }
 
 // checkSize returns gRPC's error for a request that is too large.
@@ -180,8 +191,8 @@ func (c *call) invoke(request []byte) {
 
 // fail writes the error of a unary call.
 func (c *call) fail(err error, trailer metadata.MD) {
-	if c.ctx.Err() != nil { // a gRPC client would have given up without waiting for the server
-		c.writeError(status.FromContextError(c.ctx.Err()).Err(), nil)
+	if ended := c.ended(); ended != nil { // a gRPC client would have given up without waiting for the server
+		c.writeError(ended, nil)
 		return
 	}
 	c.writeError(err, metadata.Join(grpcContentType, trailer))
@@ -206,8 +217,6 @@ func (c *call) serveBidi() {
 	}
 	closeStream := sync.OnceFunc(stream.Close)
 	defer closeStream()
-	// Requests and responses do not wait for each other, so they do not share an overdraft.
-	c.in.ctx, c.in.held = c.ctx, newHolding(c.ctx, memory.Requests)
 	if request, ok := c.in.peekOnly(); ok { // most streams have one request, which needs no goroutine
 		stream.CloseSend(c.forward(stream, request))
 	} else {
@@ -237,6 +246,7 @@ func (c *call) forwardAll(stream caller.Stream) {
 			stream.CloseSend(nil)
 			return
 		}
+		c.in.held.arrived()
 		if err := c.forward(stream, request); err != nil {
 			stream.CloseSend(err)
 			return
@@ -281,6 +291,7 @@ func (c *call) endStream(err error) {
 	if err == nil || errors.Is(err, io.EOF) || c.broken {
 		return
 	}
+	err = cmp.Or(c.ended(), err)
 	if !c.written {
 		c.w.Header().Set("Content-Type", jsonContentType[0])
 		c.w.WriteHeader(runtime.HTTPStatusFromCode(status.Code(err)))

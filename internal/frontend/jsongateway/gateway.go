@@ -3,7 +3,9 @@ package jsongateway
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"sync"
 
 	"github.com/gorilla/websocket"
@@ -13,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
 	"keelson/internal/server/caller"
 )
 
@@ -66,6 +69,7 @@ type Gateway struct {
 	mu struct {
 		sync.Mutex
 		closing bool // no more requests may be added to the serving group
+		calls   map[*call]context.CancelCauseFunc
 	}
 }
 
@@ -83,6 +87,7 @@ func New(c Config) (*Gateway, error) {
 			return nil, fmt.Errorf("gateway: registering %s: %w", path, err)
 		}
 	}
+	g.mu.calls = map[*call]context.CancelCauseFunc{}
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	return g, nil
 }
@@ -108,10 +113,10 @@ func (g *Gateway) dispatch(w http.ResponseWriter, r *http.Request) {
 		g.serve(t, w, r)
 		return
 	}
-	if overridden { // the mux may read the body as a form
-		form, ctx := g.newForm(r)
+	if overridden && r.Header.Get("Content-Type") == "application/x-www-form-urlencoded" { // the mux reads the form
+		form := g.newForm(r)
 		defer form.held.close()
-		r = r.WithContext(ctx)
+		r = r.WithContext(r.Context()) // a handler must not change the original
 		r.Body = form
 	}
 	g.mux.ServeHTTP(w, r)
@@ -127,12 +132,35 @@ func (g *Gateway) begin() bool {
 	return !g.mu.closing
 }
 
-// Close closes all WebSockets and waits until no request uses the services. Close the HTTP connections first, because
-// that is what ends the other requests. Later requests fail. Close may be called more than once.
+func (g *Gateway) track(c *call, cancel context.CancelCauseFunc) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.mu.calls[c] = cancel
+}
+
+func (g *Gateway) untrack(c *call) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.mu.calls, c)
+}
+
+// EndCalls makes all running calls and streams fail with errs.ErrStopped. Later requests are served.
+func (g *Gateway) EndCalls() {
+	g.mu.Lock()
+	cancels := slices.Collect(maps.Values(g.mu.calls))
+	g.mu.Unlock()
+	for _, cancel := range cancels {
+		cancel(errs.ErrStopped)
+	}
+}
+
+// Close ends all calls and WebSockets, and waits until no request uses the services. Close the HTTP connections
+// first, because a request may be waiting for its client. Later requests fail. Close may be called more than once.
 func (g *Gateway) Close() {
 	g.mu.Lock()
 	g.mu.closing = true
 	g.mu.Unlock()
+	g.EndCalls()
 	g.stop()
 	g.serving.Wait()
 }

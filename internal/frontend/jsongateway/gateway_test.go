@@ -213,6 +213,22 @@ func TestRecipeFiles(t *testing.T) {
 	}
 }
 
+func TestEndCalls(t *testing.T) {
+	_, g, url := newTestGateway(t)
+	resp, err := http.Post(url+"/v3/watch", "application/json", strings.NewReader(`{"create_request":{}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	g.EndCalls()
+	if body, err := io.ReadAll(resp.Body); err != nil || !strings.Contains(string(body), "server stopped") {
+		t.Errorf("the stream ended with %q, %v; want a line that says that the server stopped", body, err)
+	}
+	if resp, body := post(t, url+"/v3/kv/range", "{}"); resp.StatusCode != http.StatusOK {
+		t.Errorf("a later request got %d %q, want 200", resp.StatusCode, body)
+	}
+}
+
 func TestCloseEndsSockets(t *testing.T) {
 	_, g, url := newTestGateway(t)
 	c, _ := openSocket(t, url, "/v3/kv/range", nil) // this client never sends anything

@@ -2,12 +2,17 @@ package jsongateway
 
 import (
 	"context"
+	"time"
 
 	"keelson/internal/base/memory"
 )
 
 // smallBytes is the size up to which a request or response is covered by the fixed cost of its connection or stream.
 const smallBytes = 4 << 10
+
+// servingOverdraft is how long a request that is being served may keep other requests from overdrawing the budget.
+// It is enough for a write to finish, so a burst of large writes does not pile up.
+const servingOverdraft = time.Second
 
 // holding is a reservation that knows its size, so that a request that never needs memory takes no lock. It is not
 // safe for concurrent use.
@@ -20,9 +25,9 @@ func newHolding(ctx context.Context, p memory.Purpose) holding {
 	return holding{reservation: memory.Reserve(ctx, p)}
 }
 
-// sameRequest returns the context for code that may wait for memory while h holds some; see memory.WithRequest.
-func (h *holding) sameRequest(ctx context.Context) context.Context {
-	return memory.WithRequest(ctx, h.reservation)
+// newArrival returns the holding for the text of a request.
+func newArrival(ctx context.Context) holding {
+	return holding{reservation: memory.FromContext(ctx).ReserveArrival()}
 }
 
 // growTo waits until h holds at least n bytes.
@@ -53,12 +58,10 @@ func (h *holding) add(n int) {
 	h.bytes += n
 }
 
-// settle turns what h has overdrawn into an ordinary charge. A call that may wait indefinitely must not keep the
-// overdraft, because all other requests that do not fit take turns at it.
-func (h *holding) settle() {
+// arrived is called when the request is about to be served, which may take any length of time.
+func (h *holding) arrived() {
 	if h.bytes > 0 {
-		h.reservation.Add(-h.bytes)
-		h.reservation.Add(h.bytes)
+		h.reservation.LimitOverdraft(servingOverdraft)
 	}
 }
 

@@ -186,7 +186,7 @@ func TestCostlyBodiesWait(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := runBudget(t, 2<<20)
-			overdrawn := b.Open("other", 0, nil).Reserve(memory.Requests)
+			overdrawn := b.Open("other", 0, nil).ReserveArrival()
 			if err := overdrawn.Grow(t.Context(), 1<<30); err != nil {
 				t.Fatal(err)
 			}

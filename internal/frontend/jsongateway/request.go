@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/base/memory"
 	"keelson/internal/frontend/httpserver"
 )
 
@@ -214,15 +213,18 @@ type form struct {
 	requestReader
 }
 
-// newForm wraps the body of r. It also returns the context in which to serve the request.
-func (g *Gateway) newForm(r *http.Request) (*form, context.Context) {
+// newForm wraps the body of r.
+func (g *Gateway) newForm(r *http.Request) *form {
 	ctx := r.Context()
-	f := &form{r.Body, requestReader{gateway: g, ctx: ctx, body: r.Body, length: r.ContentLength}}
-	f.held = newHolding(ctx, memory.Requests)
-	return f, f.held.sameRequest(ctx)
+	in := requestReader{gateway: g, ctx: ctx, held: newArrival(ctx), body: r.Body, length: r.ContentLength}
+	return &form{Closer: r.Body, requestReader: in}
 }
 
 func (f *form) Read(p []byte) (int, error) {
 	defer f.slot.release()
-	return f.requestReader.Read(p)
+	n, err := f.requestReader.Read(p)
+	if err != nil { // the form stays in memory while the request is served
+		f.held.arrived()
+	}
+	return n, err
 }

@@ -4,7 +4,6 @@ import (
 	"io"
 	"sync"
 
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base/memory"
@@ -46,9 +45,6 @@ func (c *call) write(r caller.Response, line bool) (err error) {
 		return nil
 	}
 	c.broken = out.begun
-	if c.ctx.Err() != nil {
-		return status.FromContextError(c.ctx.Err()).Err()
-	}
 	return c.cfg.Status(err)
 }
 
