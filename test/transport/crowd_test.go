@@ -89,7 +89,7 @@ func BenchmarkCrowd(b *testing.B) {
 		engines = []string{etcd, keelson}
 	}
 	fmt.Println(
-		"\n| load | worst call, ms | machine, ms | p99, ms | CPU, s | memory, MiB | without files | limit | our answers | promise |\n|---|---|---|---|---|---|---|---|---|---|",
+		"\n| load | worst call, ms | machine, ms | p99, ms | CPU, s | memory, MiB | without files | limit | our responses | promise |\n|---|---|---|---|---|---|---|---|---|---|",
 	)
 	for _, l := range loads() {
 		seen := map[string]outcome{}

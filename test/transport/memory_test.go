@@ -125,8 +125,13 @@ func mixes(only *regexp.Regexp) []mix {
 	return all
 }
 
-// mixTime is how long a mix runs at most. Many loads never finish, because the member makes them wait.
-const mixTime = 2 * loadTime
+// mixTime returns how long a mix runs at most. Many loads never finish, because the member makes them wait.
+func mixTime() time.Duration {
+	if *memoryFull {
+		return 4 * loadTime
+	}
+	return 2 * loadTime
+}
 
 // run runs the mix against a new member. Errors of the hostile clients are expected, and are ignored.
 func (m mix) run(t *testing.T) *trial {
@@ -146,7 +151,7 @@ func (m mix) run(t *testing.T) *trial {
 		}
 	}
 	tr.startBystander(t, c.member, slices.ContainsFunc(m.parts, func(p part) bool { return p.json }))
-	ctx, cancel := context.WithTimeout(context.Background(), mixTime)
+	ctx, cancel := context.WithTimeout(context.Background(), mixTime())
 	defer cancel()
 	parallel(len(m.parts), func(i int) {
 		p, token := m.parts[i], tr.token
