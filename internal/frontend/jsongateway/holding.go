@@ -11,8 +11,8 @@ import (
 const smallBytes = 4 << 10
 
 // servingOverdraft is how long a request that is being served may keep other requests from overdrawing the budget.
-// It is enough for a write to finish, so a burst of large writes does not pile up.
-const servingOverdraft = time.Second
+// As in package grpcserver, it is long enough for a write, so that slow commits hold back further large requests.
+const servingOverdraft = 5 * time.Second
 
 // holding is a reservation that knows its size, so that a request that never needs memory takes no lock. It is not
 // safe for concurrent use.
