@@ -22,7 +22,7 @@ import (
 const maxCompressors = 4
 
 // sendLocked sends a message, compressed if the client uses compression and there is memory for it. If buf is nil,
-// sendLocked copies data. Otherwise data is the content of buf, and sendLocked takes over the caller's reference to buf.
+// sendLocked copies data. Otherwise data is the content of buf, and sendLocked takes over the reference to buf.
 func (s *stream) sendLocked(data []byte, buf mem.Buffer) {
 	c := s.conn
 	if s.send.uncompressed != nil || s.compressor != nil && len(data) > 0 && c.memory.Pressure() == memory.None {

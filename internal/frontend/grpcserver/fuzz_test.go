@@ -55,7 +55,9 @@ func FuzzConnection(f *testing.F) {
 	f.Add(appendSettings(call, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1}), 30)
 	f.Add(bytes.ReplaceAll(call, []byte("Inline"), []byte("Strange")), 3)
 	f.Fuzz(func(t *testing.T, script []byte, piece int) {
-		s := serverOf(t, Config{HTTP: testPages(), MaxRecvBytes: 1 << 16})
+		budget := budgetOf(t, 1<<20)
+		occupy(t, budget, []int{0, 86, 101}[uint(piece)%3])
+		s := serverOf(t, Config{HTTP: testPages(), MaxRecvBytes: 1 << 16, Memory: budget})
 		defer s.GracefulStop()
 		hello := appendSettings([]byte(http2.ClientPreface))
 		c := s.open(&scriptConn{script: append(hello, script...), piece: max(1, piece)}, true)

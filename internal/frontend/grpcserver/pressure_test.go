@@ -55,6 +55,8 @@ func TestBurstsSucceed(t *testing.T) {
 		"larger than the budget":     {3, 3, 20 << 20, 5 * time.Millisecond, 0},
 		"small on one connection":    {1, 50_000, 100, 5 * time.Millisecond, 200},
 		"small on 100 connections":   {100, 20_000, 100, 5 * time.Millisecond, 200},
+		"election, 100 connections":  {100, 10_000, 100, 5 * time.Second, 200},
+		"election, 250 connections":  {250, 10_000, 100, 5 * time.Second, 200},
 		"small with a long election": {1, 5000, 100, 10 * time.Second, 200},
 	} {
 		t.Run(name, func(t *testing.T) {
