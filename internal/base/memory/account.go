@@ -14,7 +14,8 @@ type Owner interface {
 	// the given time. It reports whether there were any. It must spare writes that have been received completely,
 	// because clients do not retry them.
 	ResetStalled(patience time.Duration) bool
-	// Evict closes the connection. It may first let received writes finish, but not if it is called again.
+	// Evict closes the connection. It may first let received writes finish, for a limited time. It is called again
+	// while the memory is still needed.
 	Evict()
 }
 

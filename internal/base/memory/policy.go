@@ -333,14 +333,18 @@ func (b *Budget) evict() (victims []holder) {
 	b.mu.Lock()
 	total := b.total.Load()
 	if b.mu.used > percent(total, evictPercent) {
-		wanted := b.mu.used - percent(total, highPercent)
+		// The memory of connections that are being closed counts as free, or each check would close more of them.
+		var wanted int64
+		if staying := b.mu.used - b.mu.evicting; staying > percent(total, evictPercent) {
+			wanted = staying - percent(total, highPercent)
+		}
 		for _, h := range b.holdersLocked(func(*Account) bool { return true }) {
 			a := h.account
-			if wanted <= 0 {
-				break
-			}
-			wanted -= a.paid.Load()
 			if a.evictedAt.IsZero() {
+				if wanted <= 0 {
+					continue
+				}
+				wanted -= a.paid.Load()
 				b.mu.evicting += a.paid.Load()
 				b.mu.counts.Evictions++
 			} else if now.Sub(a.evictedAt) < highPatience { // it is finishing its writes

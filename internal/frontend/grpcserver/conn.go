@@ -95,7 +95,7 @@ func newConn(s *Server, nc net.Conn, keepAlive bool) *conn {
 	c.mu.timers.place = func(s *stream) *int32 { return &s.timer.index }
 	c.mu.out.send.window, c.mu.out.send.initialWindow = initialWindow, initialWindow
 	c.mu.throttle = throttle{window: s.cfg.Limits.StreamWindowBytes, streams: s.streamHeadroom(0)}
-	c.mu.calls.allowance = allowanceBytes
+	c.renewAllowanceLocked()
 	now := s.time.now()
 	c.lastRead.Store(int64(now))
 	c.mu.keepalive.disabled = !keepAlive

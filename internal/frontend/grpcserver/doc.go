@@ -34,7 +34,7 @@
 //	                         calls start a few at a time
 //	the account is full      no additional streams; what exceeds the announced limits gets REFUSED_STREAM
 //	others need the memory   streams that have stalled are reset, and started writes only after a minute
-//	the budget is used up    GOAWAY; started writes get a second to finish, and all other streams are reset
+//	the budget is used up    GOAWAY; started writes get ten seconds, and all other streams are reset
 //
 // REFUSED_STREAM is sent only for calls that have not started or are read-only, because clients repeat them. Calls that
 // block, as for a lock, can fill an account. Further calls on that connection then wait until one of them ends.

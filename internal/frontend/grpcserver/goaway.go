@@ -23,7 +23,7 @@ type drainState struct {
 	// that output is written, and the client then has until closeAt to close its side.
 	closing, closed bool
 	closeAt         instant
-	evicted         bool // see accountOwner.Evict
+	evictedAt       instant // 0 if the connection was not evicted; see accountOwner.Evict
 }
 
 func (d *drainState) next() instant {

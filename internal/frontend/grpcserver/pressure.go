@@ -1,6 +1,7 @@
 package grpcserver
 
 import (
+	"math"
 	"time"
 
 	"golang.org/x/net/http2"
@@ -20,14 +21,16 @@ import (
 // the settings and obeys them must not be refused.
 const (
 	throttledWindowBytes = 1 << 10
-	// throttledStreams is so small that the pending requests of a connection fit into its guaranteed share.
-	throttledStreams = 32
+	// A throttled connection may have this many pending streams, depending on its ration. Each is assumed to take
+	// pendingBytes.
+	minPending, maxPending = 4, 32
+	pendingBytes           = 2 << 10
 	// throttleInterval is how often a throttled connection checks whether the pressure has eased.
 	throttleInterval = instant(100 * time.Millisecond)
 	// budgetPerStream sizes the number of streams that clients may open before they hear from the server again.
-	// With their headers and a throttled window of data, those streams take about an eighth of the budget, which
-	// fits between memory.Wait and memory.Full.
-	budgetPerStream = 24 << 10
+	// With their headers and a throttled window of data, those streams take about a sixteenth of the budget,
+	// which is less than the distance between two thresholds of the policy.
+	budgetPerStream = 48 << 10
 )
 
 // throttle is what a connection has told its client about memory. It is guarded by conn.mu.
@@ -41,12 +44,21 @@ type throttle struct {
 
 func (t *throttle) isOn() bool { return t.checkAt != 0 }
 
+// ration returns how much a connection may take under pressure for starting calls, and again for pending streams.
+// All connections may do so at once, as when commits pause during an election, and that must not cause evictions.
+func (s *Server) ration() int {
+	return int(min(s.cfg.Memory.Total()/32/max(1, s.connCount.Load()), math.MaxInt32))
+}
+
+// pendingLimit returns how many streams a throttled connection may have whose handlers have not started.
+func (s *Server) pendingLimit() int { return min(max(s.ration()/pendingBytes, minPending), maxPending) }
+
 // streamHeadroom returns how many additional streams a connection may open if it is not throttled and has the given
 // number open. Connections share the headroom, because they may all use it at once. It grows with the open streams,
 // so that a busy connection among many idle ones needs few round trips.
 func (s *Server) streamHeadroom(open int) int {
 	share := s.cfg.Memory.Total() / budgetPerStream / max(1, s.connCount.Load())
-	return int(min(max(share, int64(open/4), throttledStreams), int64(s.cfg.Limits.MaxStreams)))
+	return int(min(max(share, int64(open/4), int64(s.pendingLimit())), int64(s.cfg.Limits.MaxStreams)))
 }
 
 // pressureLocked returns the pressure on the connection's account, and throttles the connection if there is any.
@@ -68,6 +80,7 @@ func (c *conn) throttleLocked() {
 	// The client sees the settings before it gets more window for the connection. Buffers are up to twice as large
 	// as their content.
 	t.grace = 2 * c.srv.cfg.Limits.ConnWindowBytes
+	c.renewAllowanceLocked()
 	c.armLocked(t.checkAt)
 	c.announceLocked()
 }
@@ -78,15 +91,24 @@ func (c *conn) checkThrottleLocked(now instant) {
 	t, calls := &c.mu.throttle, &c.mu.calls
 	p := c.memory.Pressure()
 	t.checkAt = now + throttleInterval
-	if c.mu.closed || p == memory.None && calls.pending < throttledStreams && t.waiting == 0 {
+	if c.mu.closed || p == memory.None && calls.pending < c.srv.pendingLimit() && t.waiting == 0 {
 		t.checkAt = 0
 	}
-	// Calls that are still running may be waiting for one that is deferred, as Lock waits for Unlock.
-	if p != memory.Full || calls.inflight == 0 {
-		calls.allowance = allowanceBytes
+	// Calls that are still running may be waiting for one that is deferred, as Lock waits for Unlock. But a connection
+	// that must wait although it is within its share has little space left above it, and gets only its ration.
+	mayGrow := p == memory.Wait && (calls.inflight*callBytes < c.srv.ration() || !c.memory.IsWithinShare(0))
+	if p == memory.None || mayGrow || calls.inflight == 0 {
+		c.renewAllowanceLocked()
 	}
 	c.announceLocked()
 	c.resumeCallsLocked()
+}
+
+// renewAllowanceLocked lets the connection start a few more calls, and at least one.
+func (c *conn) renewAllowanceLocked() {
+	calls := &c.mu.calls
+	calls.maxAllowance = min(allowanceBytes, 1+c.srv.ration())
+	calls.allowance = calls.maxAllowance
 }
 
 // announceLocked sends SETTINGS if the client should have other limits than it has.
@@ -95,9 +117,10 @@ func (c *conn) announceLocked() {
 	open := len(c.mu.streams.open)
 	window, streams := limits.StreamWindowBytes, open+c.srv.streamHeadroom(open)
 	if t.isOn() {
-		window, streams = min(window, throttledWindowBytes), open-c.mu.calls.pending+throttledStreams
+		pending := c.srv.pendingLimit()
+		window, streams = min(window, throttledWindowBytes), open-c.mu.calls.pending+pending
 		// Small increases are left out, because each one wakes all the calls that wait in a grpc-go client.
-		if streams > t.streams && (streams < t.streams+throttledStreams/2 || c.memory.Pressure() == memory.Full) {
+		if streams > t.streams && (streams < t.streams+pending/2 || c.memory.Pressure() == memory.Full) {
 			streams = t.streams
 		}
 	}

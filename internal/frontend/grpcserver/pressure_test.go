@@ -410,6 +410,7 @@ func TestEvictionSparesStartedWrites(t *testing.T) {
 		client.roundTrip()
 		occupy(t, budget, 96)
 		wantIn(t, client.until("goaway"), "goaway 7 NO_ERROR")
+		pass(time.Duration(evictPatience) / 2)
 		close(commit)
 		rest := client.until("")
 		for _, want := range []string{
@@ -553,6 +554,21 @@ func TestClientThatIgnoresItsWindowIsRefused(t *testing.T) {
 		s.mu.conns.memory.Add(memory.Watches, 25<<20) // the account is full
 		defer s.mu.conns.memory.Add(memory.Watches, -25<<20)
 		wantNoReset(t, "within one window of the connection", send(s.cfg.Limits.ConnWindowBytes/maxFrameBytes))
-		wantIn(t, send(throttledStreams/2), "REFUSED_STREAM")
+		wantIn(t, send(maxPending/2), "REFUSED_STREAM")
+	})
+}
+
+func TestEvictionEndsBlockedWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		budget := budgetOf(t, 16<<20)
+		s := serverOf(t, Config{Memory: budget})
+		client := raw(t, listen(t, s))
+		client.call("/test.Inline/Wait", "")
+		client.roundTrip()
+		occupy(t, budget, 96)
+		pass(2 * time.Duration(evictPatience))
+		if got := charged(s, memory.Connections); got != 0 {
+			t.Errorf("the evicted connection still holds %d bytes, want it to be closed", got)
+		}
 	})
 }

@@ -22,6 +22,9 @@ const (
 	// writePatience applies to the unread response of a call that may have changed something. Such a call cannot be
 	// repeated, so it is reset only as a last resort.
 	writePatience = instant(time.Minute)
+	// evictPatience is how long the started writes of an evicted connection may take. It outlasts an election and the
+	// timeout of a request.
+	evictPatience = instant(10 * time.Second)
 	// evictLinger is how long an evicted connection stays open, so that its GOAWAY can be written.
 	evictLinger = instant(20 * time.Millisecond)
 )
@@ -119,18 +122,30 @@ func (s *stream) isWrite() bool {
 	return r == nil || r.unary != nil
 }
 
+// hasRunningWriteLocked reports whether the connection has a write that has not begun to respond.
+func (c *conn) hasRunningWriteLocked() bool {
+	for _, s := range c.mu.streams.open {
+		if s.isWrite() && !s.response.headersSent {
+			return true
+		}
+	}
+	return false
+}
+
 // Evict implements memory.Owner. It sends GOAWAY, so that the client opens another connection, and resets every
-// stream except writes.
+// stream except writes. A later call closes the connection, unless writes are running and have time left.
 func (o accountOwner) Evict() {
 	c := o.c
 	c.mu.Lock()
 	defer c.unlockAndNotify()
 	d := &c.mu.drain
-	if d.evicted {
-		d.closeAfterLocked(c, 0)
+	if d.evictedAt != 0 {
+		if !c.hasRunningWriteLocked() || c.srv.time.now()-d.evictedAt >= evictPatience {
+			d.closeAfterLocked(c, evictLinger)
+		}
 		return
 	}
-	d.evicted, d.firstSent = true, true
+	d.evictedAt, d.firstSent = c.srv.time.now(), true
 	c.sendFinalGoAwayLocked()
 	for _, s := range c.mu.streams.open {
 		if !s.isWrite() {

@@ -10,7 +10,7 @@ import (
 // A request that has arrived is deferred if its connection has too much work in flight (Limits), or if there is no
 // memory for its handler. Deferred requests start in order, on the reader goroutine.
 const (
-	// allowanceBytes is how much a connection may charge for starting calls even under pressure. Each call that ends
+	// allowanceBytes is the most that a connection may charge for starting calls under pressure. Each call that ends
 	// gives its part back, so a connection always has a few calls running, and its backlog shrinks.
 	allowanceBytes = 64 << 10
 	// unreadBytes is how much a connection under pressure may have queued and still start calls, once its calls'
@@ -23,13 +23,14 @@ const (
 
 // callCounts tracks a connection's unary calls and HTTP requests. It is guarded by conn.mu.
 type callCounts struct {
-	pending   int        // streams whose handler has not started
-	deferred  streamList // the pending streams that are ready to start
-	asleep    bool       // the reader has to be interrupted when the first deferred stream may start
-	inflight  int        // calls that were passed to a handler and have no response yet
-	unread    int        // calls whose response waits for the client
-	bytes     int        // total request size of those calls
-	allowance int        // what is left of allowanceBytes
+	pending  int        // streams whose handler has not started
+	deferred streamList // the pending streams that are ready to start
+	asleep   bool       // the reader has to be interrupted when the first deferred stream may start
+	inflight int        // calls that were passed to a handler and have no response yet
+	unread   int        // calls whose response waits for the client
+	bytes    int        // total request size of those calls
+	// allowance is what is left of maxAllowance. Both matter only while the connection is throttled.
+	allowance, maxAllowance int
 }
 
 // halfClosed starts or defers the call.
@@ -116,7 +117,7 @@ func (s *stream) handlerEndedLocked() {
 	c := s.conn
 	s.releaseLongLocked()
 	c.memory.Add(memory.Requests, -s.charged)
-	c.mu.calls.allowance = min(allowanceBytes, c.mu.calls.allowance+s.charged)
+	c.mu.calls.allowance = min(c.mu.calls.maxAllowance, c.mu.calls.allowance+s.charged)
 	s.charged = 0
 }
 
