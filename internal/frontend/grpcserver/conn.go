@@ -56,7 +56,6 @@ type conn struct {
 		streams streamTable
 		// Receiving.
 		throttle        throttle
-		input           progress
 		calls           callCounts
 		readBufferGrown bool // the read buffer shrinks when the connection is silent
 		// Sending.

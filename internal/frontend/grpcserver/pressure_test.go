@@ -343,7 +343,7 @@ func TestStalledStreamsAreResetOnlyForOthers(t *testing.T) {
 		"writer": {func(c *rawClient) { c.call("/test.Inline/Swap", "") }, 55 * time.Second, "INTERNAL_ERROR"},
 		"uploader": {func(c *rawClient) {
 			c.must(c.fr.WriteData(c.open(false, "/test.Inline/Swap"), false, framed(string(pattern(500_000)))[:100]))
-		}, time.Second, "REFUSED_STREAM"},
+		}, 15 * time.Second, "REFUSED_STREAM"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

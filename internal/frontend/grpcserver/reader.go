@@ -113,7 +113,6 @@ func (c *conn) handleRead(n int) {
 	r.woken = 0
 	c.mu.Lock()
 	c.mu.out.batch = true
-	c.mu.input.bytes += int64(n)
 	c.mu.Unlock()
 	if err := c.handleFrames(); err != nil {
 		r.discarding = true

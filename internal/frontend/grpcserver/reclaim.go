@@ -16,9 +16,6 @@ const (
 	progressBytes = 16 << 10
 	// minWalkInterval limits how often the streams of a connection are examined.
 	minWalkInterval = instant(250 * time.Millisecond)
-	// A client that has window for a request and sends nothing at all gets a tenth of the usual patience,
-	// but at least minUploadPatience. Unlike a reader, it has no reason to pause.
-	minUploadPatience = instant(time.Second)
 	// writePatience applies to the unread response of a call that may have changed something. Such a call cannot be
 	// repeated, so it is reset only as a last resort.
 	writePatience = instant(time.Minute)
@@ -60,16 +57,12 @@ func (o accountOwner) ResetStalled(patience time.Duration) (reset bool) {
 	c.mu.walkedAt = now
 	out := &c.mu.out
 	outputStalled := out.progress.observe(out.writeAt != 0 || out.hasReady(), now)
-	inputStalled := c.mu.input.observe(true, now)
 	spared := false
 	for _, s := range c.mu.streams.open {
 		stalled, allowed := s.stalledForLocked(now, outputStalled), limit
-		switch {
-		case s.isWrite():
+		if s.isWrite() {
 			allowed = max(limit, writePatience)
 			spared = spared || outputStalled < allowed
-		case s.awaitsRequestLocked() && inputStalled >= max(limit/10, minUploadPatience):
-			allowed = max(limit/10, minUploadPatience)
 		}
 		if stalled >= allowed {
 			s.resetLocked(s.retryCode(), errCanceled)

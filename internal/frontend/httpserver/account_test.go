@@ -97,7 +97,8 @@ func TestStalledClients(t *testing.T) {
 		wait          time.Duration
 		wantReset     bool
 	}{
-		{"trickling upload", upload, 100, 5 * time.Second, true},
+		{"slow start of an upload", upload, 100, 10 * time.Second, false},
+		{"trickling upload", upload, 100, 30 * time.Second, true},
 		{"steady upload", upload, 1 << 20, 30 * time.Second, false},
 		{"paused download", download, 0, 10 * time.Second, false},
 		{"trickling download", download, 100, 30 * time.Second, true},

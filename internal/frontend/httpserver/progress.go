@@ -10,13 +10,8 @@ import (
 	"keelson/internal/base/clock"
 )
 
-const (
-	// progressBytes is how much a client has to send or read for it to count as progress. Less is a trickle.
-	progressBytes = 128 << 10
-	// uploadPatienceShare divides the patience for an unfinished request. A client may have reasons to stop
-	// reading for a while, but it has the whole request at hand when it starts to send.
-	uploadPatienceShare = 10
-)
+// progressBytes is how much a client has to send or read for it to count as progress. Less is a trickle.
+const progressBytes = 128 << 10
 
 // exchange measures how long a connection or a request has been waiting for its client. The memory budget aborts
 // an exchange that is stalled, but only if other clients need its memory.
@@ -75,7 +70,7 @@ func (x *exchange) isStalled(patience time.Duration) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	now := x.clock.Now()
-	return x.download.exceeds(now, patience) || x.upload.exceeds(now, patience/uploadPatienceShare)
+	return x.download.exceeds(now, patience) || x.upload.exceeds(now, patience)
 }
 
 func (t *transfer) exceeds(now time.Time, patience time.Duration) bool {
