@@ -7,8 +7,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/status"
-
-	"keelson/internal/base/memory"
 )
 
 // newStream opens a stream for a request whose headers have arrived, or rejects it.
@@ -16,8 +14,7 @@ func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 	cfg := &c.srv.cfg
 	c.identify(h)
 	c.mu.Lock()
-	open, pressure := len(c.mu.streams.open), c.pressureLocked()
-	full := pressure == memory.Full && open >= c.mu.throttle.streams
+	open, full := len(c.mu.streams.open), c.mustRefuseLocked(h)
 	closing := c.mu.closed || c.mu.drain.closing || c.mu.drain.finalSent && id > c.mu.drain.last
 	c.mu.Unlock()
 	http := !h.grpc && cfg.HTTP != nil

@@ -155,6 +155,17 @@ func (c *conn) extendStreamLimitLocked() {
 	}
 }
 
+// mustRefuseLocked reports whether a new stream with the given headers has to be refused. Streams beyond the announced
+// limit may have been on their way when the limit was lowered, so they use up the connection's grace first.
+func (c *conn) mustRefuseLocked(h *requestHeaders) bool {
+	t := &c.mu.throttle
+	if c.pressureLocked() != memory.Full || len(c.mu.streams.open) < t.streams {
+		return false
+	}
+	t.grace -= streamBytes + h.listBytes
+	return t.grace < 0
+}
+
 // holdLocked is like setHeldLocked, for bytes that have just arrived. It resets the stream if the account is full and
 // the client has sent more than it could while obeying the settings. It reports whether the stream is still open.
 func (s *stream) holdLocked(bytes int) bool {

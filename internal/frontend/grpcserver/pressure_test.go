@@ -425,7 +425,7 @@ func TestEvictionSparesStartedWrites(t *testing.T) {
 // A client that outruns the settings is refused, but it has made no error, so its connection stays open.
 func TestRefusalsAreNoFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := serverOf(t, Config{Memory: budgetOf(t, 1<<20), Limits: Limits{ResetBurst: 10}})
+		s := serverOf(t, Config{Memory: budgetOf(t, 1<<20), Limits: Limits{ResetBurst: 10, ConnWindowBytes: 4 << 10}})
 		client := raw(t, listen(t, s))
 		for range 1000 {
 			client.call("/test.Inline/Wait", "")
@@ -570,5 +570,24 @@ func TestEvictionEndsBlockedWrites(t *testing.T) {
 		if got := charged(s, memory.Connections); got != 0 {
 			t.Errorf("the evicted connection still holds %d bytes, want it to be closed", got)
 		}
+	})
+}
+
+// A client cannot repeat a large request transparently, so streams that were on their way must be kept.
+func TestStreamsOnTheirWayAreNotRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := serverOf(t, Config{Memory: budgetOf(t, 32<<20)})
+		client := raw(t, listen(t, s))
+		client.roundTrip()
+		s.mu.conns.memory.Add(memory.Watches, 25<<20) // the account is full
+		defer s.mu.conns.memory.Add(memory.Watches, -25<<20)
+		send := func(streams int) string {
+			for range streams {
+				client.open(false, "/test.Inline/Unary")
+			}
+			return client.roundTrip()
+		}
+		wantNoReset(t, "a little beyond the new limit", send(3*maxPending))
+		wantIn(t, send(500), "REFUSED_STREAM")
 	})
 }
