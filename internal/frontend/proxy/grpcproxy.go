@@ -141,7 +141,7 @@ func (p *grpcProxy) connect() error {
 	if len(members) == 0 {
 		return clientv3.ErrNoAvailableEndpoints
 	}
-	p.upstream = &upstream{clock: p.sys.Clock, tls: p.tls.cluster, maxRecvBytes: p.o.maxRecvBytes}
+	p.upstream = &upstream{clock: p.sys.Clock, tls: p.tls.cluster, maxRecvBytes: p.o.maxRecvBytes, dial: p.sys.DialMember}
 	cfg := p.clientConfig(members)
 	cfg.DialTimeout = connectTimeout
 	p.client, err = clientv3.New(cfg)

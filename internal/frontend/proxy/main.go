@@ -29,6 +29,8 @@ type System struct {
 	Hostname    func() (string, error)
 	LookupHost  func(ctx context.Context, host string) ([]string, error)
 	LookupSRV   func(ctx context.Context, service, proto, name string) (string, []*net.SRV, error)
+	// DialMember connects the gRPC proxy to a member. If it is nil, gRPC uses the operating system's network.
+	DialMember func(ctx context.Context, address string) (net.Conn, error)
 }
 
 // Main runs a command until it fails or ctx ends, and returns the exit code.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -60,25 +61,21 @@ func (m *bulkMember) Watch(s pb.Watch_WatchServer) error {
 }
 
 // proxyToBulk starts a proxy whose budget never loses patience, so that no stream is reset.
-func proxyToBulk(t *testing.T) (*bulkMember, *memory.Budget, string) {
+func proxyToBulk(t *testing.T) (*bulkMember, *memory.Budget, dialer) {
 	m, member := new(bulkMember), grpc.NewServer()
 	pb.RegisterKVServer(member, m)
 	pb.RegisterWatchServer(member, m)
-	p, address := proxyTo(t, member, fakeclock.New(time.Unix(1, 0)))
-	return m, p.memory, address
+	p, proxy := proxyTo(t, member, fakeclock.New(time.Unix(1, 0)))
+	return m, p.memory, proxy
 }
 
-// awaitStats waits until the budget satisfies a condition, and returns its statistics at that time.
-func awaitStats(t *testing.T, b *memory.Budget, what string, holds func(memory.Stats) bool) memory.Stats {
+// awaitStats lets clients, proxy and member run until none can go on, and then checks that the budget satisfies a
+// condition. It must be called in a synctest bubble.
+func awaitStats(t *testing.T, b *memory.Budget, what string, holds func(memory.Stats) bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
-		s := b.Stats()
-		if holds(s) {
-			return s
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("waiting until %s: got %+v", what, s)
-		}
+	pass(time.Second)
+	if s := b.Stats(); !holds(s) {
+		t.Fatalf("the budget is at %+v, want a state in which %s", s, what)
 	}
 }
 
@@ -95,9 +92,9 @@ func TestUnreadResponsesWait(t *testing.T) {
 		pb.KV_Range_FullMethodName: {&pb.RangeRequest{Key: []byte("k"), Limit: size}, &pb.RangeResponse{}},
 		pb.KV_Put_FullMethodName:   {&pb.PutRequest{Key: []byte("k"), PrevKv: true, Lease: size}, &pb.PutResponse{}},
 	} {
-		t.Run(fmt.Sprintf("%T", messages[0]), func(t *testing.T) {
-			m, budget, address := proxyToBulk(t)
-			conn := dial(t, address)
+		test := func(t *testing.T) {
+			m, budget, proxy := proxyToBulk(t)
+			conn := dial(t, proxy)
 			var unread []grpc.ClientStream
 			for range calls {
 				s, err := conn.NewStream(t.Context(), &grpc.StreamDesc{}, method)
@@ -114,7 +111,7 @@ func TestUnreadResponsesWait(t *testing.T) {
 				return s.Waiting >= calls-fit && s.ByPurpose[memory.Responses] > budget.Total()/2
 			})
 
-			other := pb.NewKVClient(dial(t, address))
+			other := pb.NewKVClient(dial(t, proxy))
 			_, err := other.Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Limit: 1 << 20})
 			if err != nil {
 				t.Errorf("another client's read: got %v, want no error", err)
@@ -135,15 +132,16 @@ func TestUnreadResponsesWait(t *testing.T) {
 				t.Errorf("the member got %d writes, want %d", got, calls)
 			}
 			awaitReleased(t, budget)
-		})
+		}
+		t.Run(fmt.Sprintf("%T", messages[0]), func(t *testing.T) { synctest.Test(t, test) })
 	}
 }
 
 // Large requests that are still arriving must not hold the memory that running calls need in order to finish.
 func TestLargeWritesAllFinish(t *testing.T) {
 	const calls = 64
-	m, _, address := proxyToBulk(t)
-	kv := pb.NewKVClient(dial(t, address))
+	m, _, proxy := proxyToBulk(t)
+	kv := pb.NewKVClient(dial(t, proxy))
 	request := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20), PrevKv: true, Lease: 1 << 20}
 	var writers sync.WaitGroup
 	for range calls {
@@ -160,66 +158,72 @@ func TestLargeWritesAllFinish(t *testing.T) {
 }
 
 func TestResponseLargerThanTheBudget(t *testing.T) {
-	_, budget, address := proxyToBulk(t)
-	kv := pb.NewKVClient(dial(t, address))
-	r, err := kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Limit: beyondBudget})
-	if got := proto.Size(r); err != nil || got < beyondBudget {
-		t.Errorf("got %d bytes and error %v, want %d bytes", got, err, beyondBudget)
-	}
-	awaitReleased(t, budget)
+	synctest.Test(t, func(t *testing.T) {
+		_, budget, proxy := proxyToBulk(t)
+		kv := pb.NewKVClient(dial(t, proxy))
+		r, err := kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Limit: beyondBudget})
+		if got := proto.Size(r); err != nil || got < beyondBudget {
+			t.Errorf("got %d bytes and error %v, want %d bytes", got, err, beyondBudget)
+		}
+		awaitReleased(t, budget)
+	})
 }
 
 // History is received for one client at a time if that is all that fits, however long the first one takes to read it.
 func TestUnreadHistoryWaits(t *testing.T) {
-	_, budget, address := proxyToBulk(t)
-	watch := func() pb.Watch_WatchClient {
-		s, err := pb.NewWatchClient(dial(t, address)).Watch(t.Context())
-		if err == nil {
-			err = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: from(1)}})
+	synctest.Test(t, func(t *testing.T) {
+		_, budget, proxy := proxyToBulk(t)
+		watch := func() pb.Watch_WatchClient {
+			s, err := pb.NewWatchClient(dial(t, proxy)).Watch(t.Context())
+			if err == nil {
+				err = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: from(1)}})
+			}
+			if err == nil {
+				_, err = s.Recv()
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			return s
 		}
-		if err == nil {
-			_, err = s.Recv()
+		first := watch()
+		awaitStats(t, budget, "the history is charged", func(s memory.Stats) bool {
+			return s.ByPurpose[memory.Responses] > beyondBudget
+		})
+		second := watch()
+		awaitStats(t, budget, "the second history waits", func(s memory.Stats) bool { return s.Waiting == 1 })
+		for i, s := range []pb.Watch_WatchClient{first, second} {
+			r, err := s.Recv()
+			if len(r.GetEvents()) != 1 {
+				t.Fatalf("watcher %d: got %d events and error %v, want 1 event", i, len(r.GetEvents()), err)
+			}
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
-	}
-	first := watch()
-	awaitStats(t, budget, "the history is charged", func(s memory.Stats) bool {
-		return s.ByPurpose[memory.Responses] > beyondBudget
+		awaitReleased(t, budget)
 	})
-	second := watch()
-	awaitStats(t, budget, "the second history waits", func(s memory.Stats) bool { return s.Waiting == 1 })
-	for i, s := range []pb.Watch_WatchClient{first, second} {
-		r, err := s.Recv()
-		if len(r.GetEvents()) != 1 {
-			t.Fatalf("watcher %d: got %d events and error %v, want 1 event", i, len(r.GetEvents()), err)
-		}
-	}
-	awaitReleased(t, budget)
 }
 
 // A call that waits for memory releases everything when its client gives up.
 func TestWaitingCallEnds(t *testing.T) {
-	_, budget, address := proxyToBulk(t)
-	hog := budget.Open("other", 0, nil).Reserve(memory.Requests)
-	if err := hog.Grow(t.Context(), beyondBudget); err != nil { // takes the overdraft
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	failed := make(chan error)
-	kv := pb.NewKVClient(dial(t, address))
-	go func() {
-		_, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("k"), PrevKv: true, Lease: beyondBudget})
-		failed <- err
-	}()
-	awaitStats(t, budget, "the call waits", func(s memory.Stats) bool { return s.Waiting == 1 })
-	cancel()
-	if err := <-failed; status.Code(err) != codes.Canceled {
-		t.Errorf("the canceled call: got %v, want Canceled", err)
-	}
-	awaitReleased(t, budget)
+	synctest.Test(t, func(t *testing.T) {
+		_, budget, proxy := proxyToBulk(t)
+		hog := budget.Open("other", 0, nil).Reserve(memory.Requests)
+		if err := hog.Grow(t.Context(), beyondBudget); err != nil { // takes the overdraft
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		failed := make(chan error)
+		kv := pb.NewKVClient(dial(t, proxy))
+		go func() {
+			_, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("k"), PrevKv: true, Lease: beyondBudget})
+			failed <- err
+		}()
+		awaitStats(t, budget, "the call waits", func(s memory.Stats) bool { return s.Waiting == 1 })
+		cancel()
+		if err := <-failed; status.Code(err) != codes.Canceled {
+			t.Errorf("the canceled call: got %v, want Canceled", err)
+		}
+		awaitReleased(t, budget)
+	})
 }
 
 func TestDecodedBytesCountsEmptyMessages(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"net"
 	"strings"
 	"sync"
 
@@ -38,11 +39,13 @@ type upstream struct {
 	clock        clock.Clock
 	tls          *tls.Config // may be nil
 	maxRecvBytes int         // 0 means no limit
+	// dial connects to a member. If it is nil, gRPC uses the operating system's network.
+	dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
 // dialOptions returns the options of a clientv3 client whose first endpoint is given.
 func (u *upstream) dialOptions(endpoint string) []grpc.DialOption {
-	return []grpc.DialOption{
+	options := []grpc.DialOption{
 		// This replaces clientv3's interceptor, which repeats a call up to 100 times. Retrying is up to the
 		// client: only it can get a new token, and only it knows whether a write may be applied twice.
 		grpc.WithUnaryInterceptor(u.unary),
@@ -54,6 +57,10 @@ func (u *upstream) dialOptions(endpoint string) []grpc.DialOption {
 		grpc.WithTransportCredentials(scanningCredentials{credentialsFor(endpoint, u.tls), &u.sizes}),
 		grpc.WithStaticStreamWindowSize(streamWindowBytes), grpc.WithStaticConnWindowSize(connWindowBytes),
 	}
+	if u.dial != nil {
+		options = append(options, grpc.WithContextDialer(u.dial))
+	}
+	return options
 }
 
 // credentialsFor returns the credentials that clientv3 would choose for an endpoint.

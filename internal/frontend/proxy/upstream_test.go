@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base/clock"
@@ -90,15 +91,15 @@ type server interface {
 	Stop()
 }
 
-func serveOnLoopback(t *testing.T, s server) (address string) {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+// dialer connects to a server of a test. It ignores the address.
+type dialer = func(ctx context.Context, address string) (net.Conn, error)
+
+// serveInMemory serves without sockets, so that a test can run in a synctest bubble.
+func serveInMemory(t *testing.T, s server) dialer {
+	l := bufconn.Listen(256 << 10)
 	go func() { _ = s.Serve(l) }()
 	t.Cleanup(s.Stop)
-	return l.Addr().String()
+	return func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }
 }
 
 // proxyToFake returns a fake member and a connection to a proxy in front of it.
@@ -108,19 +109,20 @@ func proxyToFake(t *testing.T) (*fakeMember, *grpc.ClientConn) {
 	member := grpc.NewServer()
 	pb.RegisterKVServer(member, m)
 	pb.RegisterLeaseServer(member, m)
-	_, address := proxyTo(t, member, clock.Real{})
-	return m, dial(t, address)
+	_, proxy := proxyTo(t, member, clock.Real{})
+	return m, dial(t, proxy)
 }
 
-// proxyTo starts a member and the smallest possible proxy in front of it, and returns that proxy and its address. The
+// proxyTo starts a member and the smallest possible proxy in front of it, and returns that proxy and its dialer. The
 // budget runs on the given clock.
-func proxyTo(t *testing.T, member server, budgetClock clock.Clock) (*grpcProxy, string) {
+func proxyTo(t *testing.T, member server, budgetClock clock.Clock) (*grpcProxy, dialer) {
 	t.Helper()
 	p := &grpcProxy{
-		o:   proxyOptions{endpoints: []string{serveOnLoopback(t, member)}},
+		o:   proxyOptions{endpoints: []string{"member:2379"}},
 		sys: System{Clock: budgetClock, Hostname: func() (string, error) { return "h", nil }},
 		ctx: t.Context(), lg: zap.NewNop(), metrics: newMetrics(clock.Real{}),
 	}
+	p.sys.DialMember = serveInMemory(t, member)
 	p.divideMemory(0)
 	p.sys.Clock = clock.Real{}
 	if err := p.connect(); err != nil {
@@ -131,13 +133,13 @@ func proxyTo(t *testing.T, member server, budgetClock clock.Clock) (*grpcProxy, 
 		t.Fatal(err)
 	}
 	t.Cleanup(p.feeds.history.close)
-	return p, serveOnLoopback(t, p.server)
+	return p, serveInMemory(t, p.server)
 }
 
 // dial returns a connection whose gRPC library does not read ahead by more than the smallest window.
-func dial(t *testing.T, address string) *grpc.ClientConn {
+func dial(t *testing.T, proxy dialer) *grpc.ClientConn {
 	t.Helper()
-	conn, err := grpc.NewClient(address,
+	conn, err := grpc.NewClient("passthrough:///proxy", grpc.WithContextDialer(proxy),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(streamWindowBytes),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 	if err != nil {

@@ -65,6 +65,12 @@ func withCluster(t *testing.T, test func(*testing.T, *fakeCluster)) {
 	})
 }
 
+// pass lets virtual time pass in a synctest bubble.
+func pass(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
 func (c *fakeCluster) Do(context.Context, clientv3.Op) (clientv3.OpResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -335,12 +341,12 @@ func TestWatcherWaitsForMemory(t *testing.T) {
 		create := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: from(0)}}
 		client.account.Add(memory.Responses, clientMemoryBytes)
 		client.requests <- create
-		time.Sleep(memoryPatience + memoryInterval)
+		pass(memoryPatience + memoryInterval)
 		client.expect("canceled@0")
 		client.requests <- create
 		client.expect("")
 		client.account.Add(memory.Responses, -clientMemoryBytes)
-		time.Sleep(memoryInterval)
+		pass(memoryInterval)
 		client.expect("created")
 	})
 }
