@@ -2,7 +2,6 @@ package grpcserver
 
 import (
 	"context"
-	"net"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/mem"
@@ -62,9 +61,6 @@ func (c *Call) Peer() *peer.Peer { return &c.conn.peer }
 
 // Account returns the connection's traffic account; see Config.Account.
 func (c *Call) Account() Account { return c.conn.account }
-
-// RemoteAddr returns the client's address.
-func (c *Call) RemoteAddr() net.Addr { return c.conn.peer.Addr }
 
 // Attached returns the value that was set with Attach, possibly during an earlier call that used the same
 // pooled Call. It may be called only in the handler.

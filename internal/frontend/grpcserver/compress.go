@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/zap"
 	"golang.org/x/net/http2"
+	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
 
 	"keelson/internal/base/memory"
@@ -135,7 +136,7 @@ func (s *stream) compressUnlocking(g segment) {
 	if g.shared != nil {
 		p, err = s.compressFrom(size, g.shared)
 	} else {
-		p, err = s.compress(size, func(n int) (b []byte, _ error) {
+		p, err = s.conn.srv.compress(s.compressor, size, func(n int) (b []byte, _ error) {
 			b, rest = rest[:n], rest[n:]
 			return b, nil
 		})
@@ -212,14 +213,14 @@ func (p *compressedMessage) Write(b []byte) (int, error) {
 
 // compress compresses a message of the given size. Each call to next(n) returns n more bytes of the message.
 // Large messages share a limited number of CPUs. An empty message is not compressed.
-func (s *stream) compress(size int, next func(n int) ([]byte, error)) (*compressedMessage, error) {
+func (s *Server) compress(c encoding.Compressor, size int, next func(int) ([]byte, error)) (*compressedMessage, error) {
 	p := new(compressedMessage)
 	if size == 0 {
 		p.parts = [][]byte{nil}
 		return p, nil
 	}
 	p.flag = 1
-	w, err := s.compressor.Compress(p)
+	w, err := c.Compress(p)
 	if err != nil {
 		return nil, err
 	}
@@ -231,11 +232,11 @@ func (s *stream) compress(size int, next func(n int) ([]byte, error)) (*compress
 		}
 		size -= len(b)
 		if long {
-			s.conn.srv.longCompressions <- struct{}{}
+			s.longCompressions <- struct{}{}
 		}
 		_, err = w.Write(b)
 		if long {
-			<-s.conn.srv.longCompressions
+			<-s.longCompressions
 		}
 		if err != nil {
 			return nil, err
@@ -291,7 +292,7 @@ func (s *stream) compressFrom(size int, src io.Reader) (*compressedMessage, erro
 	c := s.conn
 	buf := c.srv.getChunk()
 	defer c.srv.putChunk(buf)
-	return s.compress(size, func(n int) ([]byte, error) {
+	return c.srv.compress(s.compressor, size, func(n int) ([]byte, error) {
 		c.mu.Lock()
 		closed := s.state.closed
 		c.mu.Unlock()

@@ -2,7 +2,6 @@ package grpcserver
 
 import (
 	"context"
-	"net"
 
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
@@ -142,9 +141,6 @@ func (s *Stream) Peer() *peer.Peer { return &s.conn.peer }
 
 // Account returns the connection's traffic account; see Config.Account.
 func (s *Stream) Account() Account { return s.conn.account }
-
-// RemoteAddr returns the client's address.
-func (s *Stream) RemoteAddr() net.Addr { return s.conn.peer.Addr }
 
 // SendHeader sends the response headers immediately. Otherwise they are sent with the first message, but some
 // clients block until the headers arrive.

@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/status"
 
 	"keelson/internal/base/bufpool"
@@ -64,7 +65,7 @@ func (p *partialMessage) free() {
 func (s *stream) parseMessages(b []byte) *status.Status {
 	for len(b) > 0 {
 		if s.request.partial.buf == nil && len(b) >= prefixBytes {
-			n, st := s.messageLength(b)
+			n, st := s.conn.srv.messageLength(b)
 			if st != nil {
 				return st
 			}
@@ -86,8 +87,8 @@ func (s *stream) parseMessages(b []byte) *status.Status {
 }
 
 // messageLength returns the length from a message prefix.
-func (s *stream) messageLength(prefix []byte) (int, *status.Status) {
-	n, limit := binary.BigEndian.Uint32(prefix[1:]), s.conn.srv.cfg.MaxRecvBytes
+func (s *Server) messageLength(prefix []byte) (int, *status.Status) {
+	n, limit := binary.BigEndian.Uint32(prefix[1:]), s.cfg.MaxRecvBytes
 	if uint64(n) > uint64(limit) {
 		return 0, status.Newf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", n, limit)
 	}
@@ -104,7 +105,7 @@ func (s *stream) collectMessage(b []byte) (rest []byte, st *status.Status) {
 		if p.len() < prefixBytes {
 			return nil, nil
 		}
-		n, st := s.messageLength(*p.buf)
+		n, st := s.conn.srv.messageLength(*p.buf)
 		if st != nil {
 			return nil, st
 		}
@@ -143,7 +144,7 @@ func (s *stream) deliverMessage(flag byte, b []byte) *status.Status {
 		if s.compressor == nil {
 			return status.New(codes.Internal, "grpc: compressed flag set with identity or empty encoding")
 		}
-		whole, st := s.decompress(b)
+		whole, st := s.conn.srv.decompress(s.compressor, b)
 		if st == nil {
 			st = s.receiver.message(*whole)
 			s.releaseBuffer(whole)
@@ -155,19 +156,19 @@ func (s *stream) deliverMessage(flag byte, b []byte) *status.Status {
 
 // decompress returns the message in a buffer from the pool. It stops at MaxRecvBytes, however
 // much b expands to.
-func (s *stream) decompress(b []byte) (*[]byte, *status.Status) {
-	r, err := s.compressor.Decompress(bytes.NewReader(b))
+func (s *Server) decompress(c encoding.Compressor, b []byte) (*[]byte, *status.Status) {
+	r, err := c.Decompress(bytes.NewReader(b))
 	if err != nil {
 		return nil, status.Newf(codes.Internal, "grpc: failed to decompress the message: %v", err)
 	}
 	if closer, ok := r.(io.Closer); ok {
 		defer closer.Close()
 	}
-	limit := s.conn.srv.cfg.MaxRecvBytes
+	limit := s.cfg.MaxRecvBytes
 	var out partialMessage
 	out.add(nil)
 	var chunk [4 << 10]byte
-	long, turns := false, s.conn.srv.longCompressions
+	long, turns := false, s.longCompressions
 	defer func() {
 		if long {
 			<-turns

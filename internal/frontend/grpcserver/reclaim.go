@@ -59,8 +59,8 @@ func (o accountOwner) ResetStalled(patience time.Duration) (reset bool) {
 	outputStalled := out.progress.observe(out.writeAt != 0 || out.hasReady(), now)
 	spared := false
 	for _, s := range c.mu.streams.open {
-		stalled, allowed := s.stalledForLocked(now, outputStalled), limit
-		if s.isWrite() {
+		stalled, allowed := o.stalledForLocked(s, now, outputStalled), limit
+		if isWrite(s) {
 			allowed = max(limit, writePatience)
 			spared = spared || outputStalled < allowed
 		}
@@ -78,16 +78,16 @@ func (o accountOwner) ResetStalled(patience time.Duration) (reset bool) {
 
 // stalledForLocked returns how long the stream has waited for its client. A stream that has window takes turns with
 // the other streams, so it is judged by outputStalled, the corresponding time for the whole connection.
-func (s *stream) stalledForLocked(now, outputStalled instant) instant {
+func (o accountOwner) stalledForLocked(s *stream, now, outputStalled instant) instant {
 	sending := s.send.bytes > 0 || s.chunks.wanted > 0 || s.chunks.pending != nil
-	if sending && s.conn.mu.out.send.windowOf(s) > 0 {
+	if sending && o.c.mu.out.send.windowOf(s) > 0 {
 		return outputStalled
 	}
-	return s.progress.observe(sending || s.awaitsRequestLocked(), now)
+	return s.progress.observe(sending || awaitsRequestLocked(s), now)
 }
 
 // awaitsRequestLocked reports whether the server holds memory for a request that the client could continue to send.
-func (s *stream) awaitsRequestLocked() bool {
+func awaitsRequestLocked(s *stream) bool {
 	if s.state.remoteClosed {
 		return false
 	}
@@ -102,7 +102,7 @@ func (s *stream) awaitsRequestLocked() bool {
 }
 
 // isWrite reports whether the stream is a unary call or HTTP request that has started and may change something.
-func (s *stream) isWrite() bool {
+func isWrite(s *stream) bool {
 	if s.response.http { // a response that has begun but not ended is a stream of events
 		unary := s.state.remoteClosed && (!s.response.headersSent || s.response.ended)
 		return unary && !s.state.pending && s.headers.method != http.MethodGet
@@ -116,9 +116,9 @@ func (s *stream) isWrite() bool {
 }
 
 // hasRunningWriteLocked reports whether the connection has a write that has not begun to respond.
-func (c *conn) hasRunningWriteLocked() bool {
-	for _, s := range c.mu.streams.open {
-		if s.isWrite() && !s.response.headersSent {
+func (o accountOwner) hasRunningWriteLocked() bool {
+	for _, s := range o.c.mu.streams.open {
+		if isWrite(s) && !s.response.headersSent {
 			return true
 		}
 	}
@@ -133,7 +133,7 @@ func (o accountOwner) Evict() {
 	defer c.unlockAndNotify()
 	d := &c.mu.drain
 	if d.evictedAt != 0 {
-		if !c.hasRunningWriteLocked() || c.srv.time.now()-d.evictedAt >= evictPatience {
+		if !o.hasRunningWriteLocked() || c.srv.time.now()-d.evictedAt >= evictPatience {
 			d.closeAfterLocked(c, evictLinger)
 		}
 		return
@@ -141,7 +141,7 @@ func (o accountOwner) Evict() {
 	d.evictedAt, d.firstSent = c.srv.time.now(), true
 	c.sendFinalGoAwayLocked()
 	for _, s := range c.mu.streams.open {
-		if !s.isWrite() {
+		if !isWrite(s) {
 			s.resetLocked(s.retryCode(), errCanceled)
 		}
 	}

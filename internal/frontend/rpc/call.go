@@ -3,12 +3,12 @@ package rpc
 import (
 	"context"
 	"errors"
-	"net"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 
 	"keelson/internal/base/lockorder"
 	"keelson/internal/base/memory"
@@ -142,7 +142,7 @@ type exchange interface {
 	Context() context.Context
 	Message() []byte
 	Account() grpcserver.Account
-	RemoteAddr() net.Addr
+	Peer() *peer.Peer
 	SetReadOnly()
 	Charge(bytes int)
 	SetTrailer(metadata.MD)
@@ -418,7 +418,7 @@ func (x *call) log(measured func(req any) callStats) time.Duration {
 	took := slow.Clock.Now().Sub(x.arrived)
 	if line := slow.check(took); line != nil {
 		x.hot.gate.guard.Run("request log", func() {
-			line.Write(slow.fields(x.RemoteAddr(), x.arrived, took, x.method.name, measured(x.request()))...)
+			line.Write(slow.fields(x.Peer().Addr, x.arrived, took, x.method.name, measured(x.request()))...)
 		})
 	}
 	return took

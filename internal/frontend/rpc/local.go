@@ -3,7 +3,6 @@ package rpc
 import (
 	"bytes"
 	"context"
-	"net"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -127,9 +126,9 @@ func (c *localCall) Fail(err error)              { c.err = err }
 func (c *localCall) SetReadOnly()                {}
 func (c *localCall) Charge(int)                  {}
 
-func (c *localCall) RemoteAddr() net.Addr {
+func (c *localCall) Peer() *peer.Peer {
 	p, _ := peer.FromContext(c.ctx)
-	return p.Addr
+	return p
 }
 
 func (c *localCall) reply(r caller.Response) {
