@@ -364,8 +364,9 @@ func TestOverdraftEndsOnceItFits(t *testing.T) {
 func TestLimitOverdraft(t *testing.T) {
 	withBudget(t, Config{}, func(f *fixture) {
 		a := f.holding("a", 70)
-		f.grow(a, 1).LimitOverdraft(2 * checkInterval)
+		f.grow(a, 1).LimitOverdraft()
 		next := f.grow(a, 1)
+		f.clock.Advance(OverdraftTime - 2*checkInterval)
 		f.check()
 		f.wantResult("before the limit", next, errWaiting)
 		f.check()
@@ -454,7 +455,7 @@ func TestNilAllowsEverything(t *testing.T) {
 	defer r.Close()
 	a.Add(Requests, 1)
 	r.Add(1)
-	r.LimitOverdraft(0)
+	r.LimitOverdraft()
 	err := errors.Join(b.AwaitConnection(t.Context()), r.Grow(t.Context(), 1))
 	if allowed := a.TryGrow(Requests, 1) && r.TryGrow(1) && r.GrowLater(1, nil); !allowed || err != nil {
 		t.Errorf("a nil budget: allowed = %v with error %v, want true and nil", allowed, err)

@@ -24,6 +24,11 @@ const (
 	Full
 )
 
+// WatcherPatience is how long a new watcher waits for memory before it is rejected. A watcher stays until its client
+// cancels it, so it cannot overdraw the budget as a request does. The wait is longer than the budget takes to reset
+// stalled streams, so what the client still holds by then is what it wants to keep.
+const WatcherPatience = patience + 10*time.Second
+
 // These are the thresholds of the policy, in percent of the total. The package comment has them in a table.
 const (
 	waitPercent  = 60

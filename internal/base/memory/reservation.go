@@ -154,14 +154,18 @@ func (r *Reservation) GrowLater(n int, granted func()) bool {
 	return false
 }
 
+// OverdraftTime is how long a request that is being served may keep others from overdrawing the budget. It is long
+// enough for a write, so that slow commits hold back further large requests.
+const OverdraftTime = 5 * time.Second
+
 // LimitOverdraft is for a request that has its memory and may now wait for anything, such as a lock. If the
-// reservation still overdraws the budget after the given time, and others wait, those bytes become an ordinary charge.
-func (r *Reservation) LimitOverdraft(d time.Duration) {
+// reservation still overdraws the budget after OverdraftTime, and others wait, those bytes become an ordinary charge.
+func (r *Reservation) LimitOverdraft() {
 	if r == nil {
 		return
 	}
 	b := r.account.budget
-	at := b.cfg.Clock.Now().Add(d)
+	at := b.cfg.Clock.Now().Add(OverdraftTime)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r.settleAt = at

@@ -479,8 +479,8 @@ func TestOverdraftOfRunningCall(t *testing.T) {
 		}
 		start := time.Now()
 		blockOverdraft(t, other)
-		if got := time.Since(start); got < overdraftTime || got > 2*overdraftTime {
-			t.Errorf("the next request got its turn after %v of virtual time, want about %v", got, overdraftTime)
+		if got := time.Since(start); got < memory.OverdraftTime || got > 2*memory.OverdraftTime {
+			t.Errorf("the next request got its turn after %v of virtual time, want about %v", got, memory.OverdraftTime)
 		}
 	})
 }

@@ -2,7 +2,6 @@ package grpcserver
 
 import (
 	"math/bits"
-	"time"
 
 	"keelson/internal/base/memory"
 )
@@ -37,10 +36,6 @@ type longMessage struct {
 	bytes       int // what the reservation holds once the message is admitted
 	admitted    bool
 }
-
-// overdraftTime is how long a call may overdraw the budget after its request has arrived. It is long enough for
-// a write, so that slow commits hold back further large requests. A call that waits for a lock loses its turn.
-const overdraftTime = 5 * time.Second
 
 func (m *longMessage) isAdmitted() bool { return m != nil && m.admitted }
 
@@ -157,7 +152,7 @@ func (s *stream) admittedLocked() {
 // longArrivedLocked is called when the request of a call is complete.
 func (s *stream) longArrivedLocked() {
 	if m := s.recv.long; m.isAdmitted() {
-		m.reservation.LimitOverdraft(overdraftTime)
+		m.reservation.LimitOverdraft()
 	} else {
 		s.releaseLongLocked() // the client had sent the message before its window shrank
 	}

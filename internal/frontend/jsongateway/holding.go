@@ -2,17 +2,12 @@ package jsongateway
 
 import (
 	"context"
-	"time"
 
 	"keelson/internal/base/memory"
 )
 
 // smallBytes is the size up to which a request or response is covered by the fixed cost of its connection or stream.
 const smallBytes = 4 << 10
-
-// servingOverdraft is how long a request that is being served may keep other requests from overdrawing the budget.
-// As in package grpcserver, it is long enough for a write, so that slow commits hold back further large requests.
-const servingOverdraft = 5 * time.Second
 
 // holding is a reservation that knows its size, so that a request that never needs memory takes no lock. It is not
 // safe for concurrent use.
@@ -61,7 +56,7 @@ func (h *holding) add(n int) {
 // arrived is called when the request is about to be served, which may take any length of time.
 func (h *holding) arrived() {
 	if h.bytes > 0 {
-		h.reservation.LimitOverdraft(servingOverdraft)
+		h.reservation.LimitOverdraft()
 	}
 }
 

@@ -166,13 +166,8 @@ func (s *watchStream) serve(requests <-chan *pb.WatchRequest) {
 	}
 }
 
-// A watcher stays until its client cancels it, so it cannot overdraw the budget as a request does. It checks for
-// memory every memoryInterval instead, and gives up after memoryPatience, which is longer than the budget takes to
-// reset the streams of clients that do not read.
-const (
-	memoryInterval = 100 * time.Millisecond
-	memoryPatience = 30 * time.Second
-)
+// memoryInterval is how often a new watcher checks for memory while it waits.
+const memoryInterval = 100 * time.Millisecond
 
 var errNoWatchMemory = status.Error(codes.ResourceExhausted,
 	"the gRPC proxy has no memory for another watcher; cancel some watchers, or raise its --memory-limit")
@@ -180,7 +175,7 @@ var errNoWatchMemory = status.Error(codes.ResourceExhausted,
 // reserve waits until it can charge n bytes, and reports whether it did.
 func (s *watchStream) reserve(n int) bool {
 	for waited := time.Duration(0); !s.queue.account.TryGrow(memory.Watches, n); waited += memoryInterval {
-		if waited >= memoryPatience || !sleep(s.ctx, s.clock, memoryInterval) {
+		if waited >= memory.WatcherPatience || !sleep(s.ctx, s.clock, memoryInterval) {
 			return false
 		}
 	}

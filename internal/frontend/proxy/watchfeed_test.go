@@ -341,7 +341,7 @@ func TestWatcherWaitsForMemory(t *testing.T) {
 		create := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: from(0)}}
 		client.account.Add(memory.Responses, clientMemoryBytes)
 		client.requests <- create
-		pass(memoryPatience + memoryInterval)
+		pass(memory.WatcherPatience + memoryInterval)
 		client.expect("canceled@0")
 		client.requests <- create
 		client.expect("")

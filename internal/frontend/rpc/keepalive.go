@@ -13,6 +13,7 @@ import (
 	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/frontend/grpcserver"
+	"keelson/internal/server/caller"
 	"keelson/internal/telemetry/traffic"
 )
 
@@ -120,7 +121,7 @@ func (k *keepAliveStream) Message(b []byte) {
 			return
 		}
 		k.running = true
-		k.memory.Add(memory.Requests, goroutineBytes)
+		k.memory.Add(memory.Requests, caller.GoroutineBytes)
 		go k.catchUp()
 	}
 	k.memory.Add(memory.Requests, renewalBytes)
@@ -145,7 +146,7 @@ func (k *keepAliveStream) renewNowLocked(id base.LeaseID) bool {
 
 // catchUp responds to the waiting renewals.
 func (k *keepAliveStream) catchUp() {
-	defer k.memory.Add(memory.Requests, -goroutineBytes)
+	defer k.memory.Add(memory.Requests, -caller.GoroutineBytes)
 	for ids := k.takeWaiting(); len(ids) > 0; ids = k.takeWaiting() {
 		k.awaitReader()
 		header := k.gate.info.Header()

@@ -190,7 +190,7 @@ func (f *watchCall) createLocked(r *watch.CreateRequest) bool {
 		return true
 	}
 	f.asking = true
-	f.memory.Add(memory.Watches, goroutineBytes)
+	f.memory.Add(memory.Watches, caller.GoroutineBytes)
 	go f.createAsync(f.call.Context(), cloneCreate(r))
 	return true
 }
@@ -202,7 +202,7 @@ func (f *watchCall) createAsync(ctx context.Context, r *watch.CreateRequest) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.createOrReject(caller.FromContext(ctx), *r, reason)
-	f.memory.Add(memory.Watches, -r.Bytes()-goroutineBytes)
+	f.memory.Add(memory.Watches, -r.Bytes()-caller.GoroutineBytes)
 	f.asking = false
 	f.catchUpLocked()
 }

@@ -20,16 +20,11 @@ const (
 	// waitingRequestBytes is the size of a request in the backlog, and waitingCreateBytes is what a create
 	// request adds besides its keys.
 	waitingRequestBytes, waitingCreateBytes = 48, 96
-	// goroutineBytes is the size of a goroutine that works for a stream.
-	goroutineBytes = 8 << 10
 	// spareBacklogBytes may wait behind the first request before the stream is throttled, so that cancel requests
 	// still arrive while a create request waits for memory.
 	spareBacklogBytes = 4 << 10
 	// largeRequestBytes is the size from which a request is not kept once the account is full.
 	largeRequestBytes = 16 << 10
-	// createPatience is how long a create request waits if its client holds more than its share of memory. It is longer
-	// than the budget takes to reset stalled streams, so what the client still holds then is what it wants to keep.
-	createPatience = 30 * time.Second
 )
 
 // reasonNoMemory is the cancel_reason for a create request that has waited in vain.
@@ -61,7 +56,7 @@ type watchBacklog struct {
 	// be rejected does not wait anew.
 	blocked      bool
 	blockedSince time.Time
-	overdue      bool // createPatience has passed since blockedSince
+	overdue      bool // memory.WatcherPatience has passed since blockedSince
 }
 
 func (b *watchBacklog) isLong() bool {
@@ -156,7 +151,7 @@ func (f *watchCall) Retry(now time.Time) {
 		if b.blockedSince.IsZero() {
 			b.blockedSince = now
 		}
-		b.overdue = now.Sub(b.blockedSince) >= createPatience
+		b.overdue = now.Sub(b.blockedSince) >= memory.WatcherPatience
 		f.overtakeLocked()
 	}
 	if !b.isLong() || f.memory.Fits(largeRequestBytes) {

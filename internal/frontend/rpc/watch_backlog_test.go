@@ -15,6 +15,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/memory"
+	"keelson/internal/server/caller"
 	"keelson/internal/state/watch"
 	"keelson/internal/testing/fakeclock"
 )
@@ -117,7 +118,7 @@ func TestCreateWaitsForOthers(t *testing.T) {
 			ask(t, stream, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{
 				ProgressRequest: &pb.WatchProgressRequest{},
 			}})
-			if got := m.recvTicking(t, stream, createPatience); got.Created || got.WatchId != -1 {
+			if got := m.recvTicking(t, stream, memory.WatcherPatience); got.Created || got.WatchId != -1 {
 				t.Fatalf("while memory is short: got %v, want a progress response", got)
 			}
 		}
@@ -231,7 +232,7 @@ func TestRenewalsUnderPressure(t *testing.T) {
 			}
 		}
 		m.await(t, "the renewals are released", func() bool {
-			return m.budget.Stats().ByPurpose[memory.Requests] < goroutineBytes
+			return m.budget.Stats().ByPurpose[memory.Requests] < caller.GoroutineBytes
 		})
 	})
 }

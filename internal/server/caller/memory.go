@@ -8,7 +8,7 @@ import (
 	"keelson/internal/base/memory"
 )
 
-// GoroutineBytes is the charge for a goroutine that the server starts for a request that had none.
+// GoroutineBytes is the charge for a goroutine that is started for a request or stream that had none.
 const GoroutineBytes = 8 << 10
 
 // Reserve waits until the client of ctx may hold a response of the given size. The caller must close the reservation.
