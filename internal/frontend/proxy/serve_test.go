@@ -171,35 +171,45 @@ func TestResponseLargerThanTheBudget(t *testing.T) {
 
 // History is received for one client at a time if that is all that fits, however long the first one takes to read it.
 func TestUnreadHistoryWaits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, budget, proxy := proxyToBulk(t)
-		watch := func() pb.Watch_WatchClient {
-			s, err := pb.NewWatchClient(dial(t, proxy)).Watch(t.Context())
-			if err == nil {
-				err = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: from(1)}})
-			}
-			if err == nil {
-				_, err = s.Recv()
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			return s
-		}
-		first := watch()
-		awaitStats(t, budget, "the history is charged", func(s memory.Stats) bool {
-			return s.ByPurpose[memory.Responses] > beyondBudget
-		})
-		second := watch()
-		awaitStats(t, budget, "the second history waits", func(s memory.Stats) bool { return s.Waiting == 1 })
-		for i, s := range []pb.Watch_WatchClient{first, second} {
-			r, err := s.Recv()
-			if len(r.GetEvents()) != 1 {
-				t.Fatalf("watcher %d: got %d events and error %v, want 1 event", i, len(r.GetEvents()), err)
+	_, budget, proxy := proxyToBulk(t)
+	// This test has to poll. A watch of clientv3 waits on a global channel, so a synctest bubble would never be idle.
+	poll := func(what string, holds func(memory.Stats) bool) {
+		t.Helper()
+		tick, timeout := time.Tick(time.Millisecond), time.After(time.Minute)
+		for !holds(budget.Stats()) {
+			select {
+			case <-tick:
+			case <-timeout:
+				t.Fatalf("the budget is at %+v, want a state in which %s", budget.Stats(), what)
 			}
 		}
-		awaitReleased(t, budget)
+	}
+	watch := func() pb.Watch_WatchClient {
+		s, err := pb.NewWatchClient(dial(t, proxy)).Watch(t.Context())
+		if err == nil {
+			err = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: from(1)}})
+		}
+		if err == nil {
+			_, err = s.Recv()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	first := watch()
+	poll("the history is charged", func(s memory.Stats) bool {
+		return s.ByPurpose[memory.Responses] > beyondBudget
 	})
+	second := watch()
+	poll("the second history waits", func(s memory.Stats) bool { return s.Waiting == 1 })
+	for i, s := range []pb.Watch_WatchClient{first, second} {
+		r, err := s.Recv()
+		if len(r.GetEvents()) != 1 {
+			t.Fatalf("watcher %d: got %d events and error %v, want 1 event", i, len(r.GetEvents()), err)
+		}
+	}
+	poll("no response is charged", func(s memory.Stats) bool { return s.ByPurpose[memory.Responses] == 0 })
 }
 
 // A call that waits for memory releases everything when its client gives up.
