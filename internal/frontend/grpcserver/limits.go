@@ -19,7 +19,8 @@ type Limits struct {
 	// canceled ones. Further calls are deferred.
 	MaxInflight int
 	// MaxInflightBytes limits the request bytes of those calls, plus any added with Call.Charge. Further
-	// calls are deferred, so that one client cannot fill the member's queues.
+	// calls are deferred, so that one client cannot fill the member's queues. Calls of registered services
+	// do not count, because they may wait indefinitely.
 	MaxInflightBytes int
 	// TotalInflightBytes is like MaxInflightBytes, for all connections together. Beyond the limit, calls are
 	// deferred on connections that have more than 64 KiB in flight. It must be less than the size at which the

@@ -591,3 +591,28 @@ func TestStreamsOnTheirWayAreNotRefused(t *testing.T) {
 		wantIn(t, send(500), "REFUSED_STREAM")
 	})
 }
+
+// Registered handlers may wait indefinitely, as for a lock. If their requests counted as work in flight, they would
+// stop every other call on the connection, which may be a proxy's.
+func TestWaitingHandlersAreNotInFlight(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := serverOf(t, Config{Limits: Limits{MaxInflightBytes: 1000}})
+		wait := func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		s.RegisterService(&grpc.ServiceDesc{
+			ServiceName: "test.Lock",
+			HandlerType: (*any)(nil),
+			Methods:     []grpc.MethodDesc{{MethodName: "Lock", Handler: wait}},
+		}, nil)
+		cc, ctx := dial(t, listen(t, s)), testContext(t)
+		go cc.Invoke(ctx, "/test.Lock/Lock", value(string(pattern(2000))), new(bytesValue))
+		pass(time.Second)
+		callCtx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		if err := cc.Invoke(callCtx, "/test.Echo/Unary", value("x"), new(bytesValue)); err != nil {
+			t.Errorf("a call next to a waiting call: got %v, want no error", err)
+		}
+	})
+}

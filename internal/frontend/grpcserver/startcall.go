@@ -127,6 +127,9 @@ func (c *Call) runUnlocking() {
 	c.setHeldLocked(0)
 	c.refs += 2
 	c.size = len(c.msg)
+	if c.headers.target.registered != nil {
+		c.size = 0 // the handler may wait indefinitely, as for a lock, so only the memory budget limits such calls
+	}
 	cn.mu.calls.inflight++
 	cn.addInflightLocked(c.size)
 	cn.unlockAndNotify()
