@@ -219,7 +219,9 @@ func (x *call) run(c caller.Call) {
 	s.call = c
 	s.call.Scratch = s.out
 	decoded, err := x.reserveDecoded(&s.call)
-	defer decoded.Close()
+	if decoded != nil { // also after an error
+		defer decoded.Close()
+	}
 	var resp caller.Response
 	if err == nil {
 		if !x.admit(s.request, s.call.Client) {

@@ -238,7 +238,9 @@ func (m *Manager) publishKept() {
 // remindOfKept logs the location of the files that repairs have replaced.
 func (m *Manager) remindOfKept() {
 	if dirs := m.cfg.Dirs.Replaced(m.cfg.FS); len(dirs) > 0 {
-		m.cfg.Logger.Warn("the files that a repair replaced are kept; remove them once you know that the cluster has your data",
-			zap.Strings("directories", dirs))
+		m.cfg.Logger.Warn(
+			"the files that a repair replaced are kept; remove them once you know that the cluster has your data",
+			zap.Strings("directories", dirs),
+		)
 	}
 }
