@@ -71,8 +71,8 @@ func (c *Call) Attached() any { return c.attached }
 func (c *Call) Attach(v any) { c.attached = v }
 
 // Charge adds bytes to the call's size for as long as the call is in flight. It is for calls that cost
-// much more than the length of their request. It may be called only in the handler, before anything else
-// can respond.
+// much more than the length of their request. A call that may wait indefinitely can pass that length, negated,
+// so that it does not defer other calls. Charge may be called only in the handler, before anything else can respond.
 func (c *Call) Charge(bytes int) {
 	cn := c.conn
 	cn.mu.Lock()

@@ -44,8 +44,12 @@ const forwardBytes = 12 << 10
 
 func (r registrar) unary(method string, handle grpc.MethodHandler, impl any) func(*grpcserver.Call) {
 	undecoded := r.undecodedKV && strings.HasPrefix(method, "/"+pb.KV_ServiceDesc.ServiceName+"/")
+	waits := method == "/v3lockpb.Lock/Lock" || method == "/v3electionpb.Election/Campaign"
 	return func(client *grpcserver.Call) {
 		request := bytes.Clone(client.Message())
+		if waits { // counted as work in flight, waiting calls would defer the call that ends their wait
+			client.Charge(-len(request))
+		}
 		account := client.Memory()
 		account.Add(memory.Requests, forwardBytes)
 		client.Go(func(ctx context.Context) {
