@@ -23,8 +23,9 @@ type Owner interface {
 type Account struct {
 	// Set once.
 	budget *Budget
-	owner  Owner // may be nil
-	number int64 // accounts are numbered in the order of their creation
+	owner  Owner  // may be nil
+	host   string // as given to Open
+	number int64  // accounts are numbered in the order of their creation
 
 	used      atomic.Int64 // without an overdraft
 	byPurpose [purposes]atomic.Int64
@@ -50,17 +51,18 @@ func (b *Budget) Open(host string, fixedBytes int, owner Owner) *Account {
 	if b == nil {
 		return nil
 	}
+	name := host
 	if b.cfg.RequiresUser != nil && b.cfg.RequiresUser() {
-		host = Anonymous
+		name = Anonymous
 	}
-	a := &Account{budget: b, owner: owner}
+	a := &Account{budget: b, owner: owner, host: host}
 	a.used.Store(int64(fixedBytes))
 	a.byPurpose[Connections].Store(int64(fixedBytes))
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.opened++
 	a.number = b.mu.opened
-	a.joinLocked(host)
+	a.joinLocked(name)
 	return a
 }
 

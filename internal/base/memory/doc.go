@@ -23,7 +23,8 @@
 //	100%   Full, and new connections wait
 //
 // A connection can always have a few small requests in progress. While users are required, all connections without
-// one form a single client, which reaches Wait and Full at a small part of the budget.
+// one form a single client, which reaches Wait and Full at a small part of the budget. Memory is taken back from
+// the host that holds the most of it.
 //
 // Requests that hold memory and need more could wait for each other forever. Therefore one request at a time may
 // overdraw the budget by any amount. Each waiting request gets that turn eventually, smallest client first.

@@ -263,6 +263,16 @@ func TestEvictionOrderOfSmallConnections(t *testing.T) {
 	})
 }
 
+func TestAnonymousEvictionStartsWithTheLargestHost(t *testing.T) {
+	withBudget(t, Config{RequiresUser: func() bool { return true }}, func(f *fixture) {
+		f.stalling("bystander", 12, 0)
+		f.stalling("flood", 8, 0)
+		f.stalling("flood", 8, 0)
+		f.holding("flood", 68)
+		f.wantEvents("at 96%", "evict flood", "evict flood")
+	})
+}
+
 func TestNewConnectionsWait(t *testing.T) {
 	withBudget(t, Config{}, func(f *fixture) {
 		f.holding("a", 99)

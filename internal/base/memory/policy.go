@@ -216,8 +216,8 @@ type holder struct {
 	clientPaid int64
 	held       int64
 	// The remaining fields order the holders; see holdersLocked.
-	clientRank, rank int64
-	order            int64
+	clientRank, hostRank, rank int64
+	order                      int64
 }
 
 // These are the ranks of connections that hold little. A connection that holds much is ranked by its bytes.
@@ -277,20 +277,43 @@ func (b *Budget) reclaim(resetStalled bool, warned *time.Time) bool {
 
 // holdersLocked returns the accounts that can give up memory and that satisfy the given condition, in the order in
 // which they should. Clients without a user come first if they hold much, and then the largest client. Within
-// a client, large connections come first, then idle ones, and established connections last.
+// the former, the host that holds the most comes first. Then large connections come first, idle ones next, and
+// established connections last.
 func (b *Budget) holdersLocked(include func(*Account) bool) []holder {
 	var holders []holder
 	for _, c := range b.mu.clients {
+		hostRanks := c.hostRanksLocked()
 		for a := range c.accounts {
 			if a.owner != nil && include(a) {
-				holders = append(holders, a.holderLocked())
+				h := a.holderLocked()
+				h.hostRank = hostRanks[a.host]
+				holders = append(holders, h)
 			}
 		}
 	}
 	slices.SortFunc(holders, func(x, y holder) int {
-		return cmp.Or(cmp.Compare(y.clientRank, x.clientRank), cmp.Compare(y.rank, x.rank), cmp.Compare(x.order, y.order))
+		return cmp.Or(
+			cmp.Compare(y.clientRank, x.clientRank),
+			cmp.Compare(y.hostRank, x.hostRank),
+			cmp.Compare(y.rank, x.rank),
+			cmp.Compare(x.order, y.order),
+		)
 	})
 	return holders
+}
+
+// hostRanksLocked returns what each host of the anonymous client holds, and nil for other clients. It leaves out
+// hosts that hold little, so that in a flood from many addresses the state of a connection still decides.
+func (c *client) hostRanksLocked() map[string]int64 {
+	if c.name != Anonymous {
+		return nil
+	}
+	paid := map[string]int64{}
+	for a := range c.accounts {
+		paid[a.host] += a.paid.Load()
+	}
+	maps.DeleteFunc(paid, func(_ string, bytes int64) bool { return bytes <= guaranteedBytes })
+	return paid
 }
 
 // resetStalled resets the stalled streams of accounts that hold memory which others need. It returns those accounts.
