@@ -206,7 +206,8 @@ func TestUnreadHistoryWaits(t *testing.T) {
 	for i, s := range []pb.Watch_WatchClient{first, second} {
 		r, err := s.Recv()
 		if len(r.GetEvents()) != 1 {
-			t.Fatalf("watcher %d: got %d events and error %v, want 1 event", i, len(r.GetEvents()), err)
+			t.Fatalf("watcher %d: got %d events and error %v, want 1 event; the budget is at %+v",
+				i, len(r.GetEvents()), err, budget.Stats())
 		}
 	}
 	poll("no response is charged", func(s memory.Stats) bool { return s.ByPurpose[memory.Responses] == 0 })
