@@ -97,7 +97,7 @@ func (c *call) describeClient(ctx context.Context) error {
 
 // serveSingle serves a method that takes one request.
 func (c *call) serveSingle() {
-	defer c.in.held.close()
+	defer c.in.close()
 	request, err := c.in.only()
 	if err != nil {
 		c.writeError(status.Error(codes.InvalidArgument, err.Error()), nil)
@@ -239,7 +239,7 @@ func (c *call) serveBidi() {
 
 // forwardAll passes the client's requests to a stream. As in etcd, invalid JSON ends only the requests.
 func (c *call) forwardAll(stream caller.Stream) {
-	defer c.in.held.close()
+	defer c.in.close()
 	for {
 		request, err := c.in.next()
 		if err != nil {

@@ -7,11 +7,13 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -205,4 +207,87 @@ func TestCostlyBodiesWait(t *testing.T) {
 			synctest.Wait()
 		})
 	}
+}
+
+// silentStream is a stream, and the Services that open it. It never responds. Send blocks if paused is true.
+type silentStream struct {
+	Services
+	ctx    context.Context
+	paused bool
+}
+
+func (s silentStream) Open(context.Context, string, func()) (caller.Stream, error) { return s, nil }
+func (silentStream) CloseSend(error)                                               {}
+func (silentStream) Ready() bool                                                   { return false }
+func (silentStream) Close()                                                        {}
+
+func (s silentStream) Send([]byte) error {
+	if s.paused {
+		<-s.ctx.Done()
+	}
+	return s.ctx.Err()
+}
+
+func (s silentStream) Recv() (caller.Response, error) {
+	<-s.ctx.Done()
+	return caller.Response{}, io.EOF
+}
+
+// openBody returns a body of unknown length that yields text and then blocks until the test ends.
+func openBody(t *testing.T, text string) io.Reader {
+	return io.MultiReader(strings.NewReader(text), readerFunc(func([]byte) (int, error) {
+		<-t.Context().Done()
+		return 0, io.EOF
+	}))
+}
+
+func liveHeap() int64 {
+	synctest.Wait()
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+// TestOpenStreamsKeepOnlyWhatIsCharged compares the heap with the account while streams stay open.
+func TestOpenStreamsKeepOnlyWhatIsCharged(t *testing.T) {
+	const streams = 20
+	start := `{"create_request":{"key":"` + strings.Repeat("YWFh", 64<<10)
+	for name, text := range map[string]string{
+		"unfinished object": start,
+		"invalid object":    start + "\n",
+		"complete object":   start + `"}}`,
+		"read ahead":        strings.Repeat(" ", 256<<10) + "{}" + start,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newGateway(t, silentStream{ctx: t.Context(), paused: name == "read ahead"}, 2<<20)
+			account := runBudget(t, 1<<30).Open("client", 0, nil)
+			before := liveHeap()
+			for range streams {
+				go g.ServeHTTP(httptest.NewRecorder(), requestFrom(t, account, "/v3/watch", openBody(t, text)))
+			}
+			if kept, held := liveHeap()-before, account.Held(); kept > 2*held {
+				t.Errorf("%s: the streams keep %d bytes, want about the %d that are charged", name, kept, held)
+			}
+		})
+	}
+}
+
+// TestUnfinishedObjectKeepsItsTurn checks that a complete object does not let the next one of its stream turn
+// an overdraft into an ordinary charge, after which any number of streams could overdraw the budget.
+func TestUnfinishedObjectKeepsItsTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const streams = 3
+		start := `{"create_request":{"key":"` + strings.Repeat("YWFh", 64<<10)
+		g, b := newGateway(t, silentStream{ctx: t.Context()}, 2<<20), runBudget(t, 1<<20)
+		for range streams {
+			r := requestFrom(t, b.Open("client", 0, nil), "/v3/watch", openBody(t, start+`"}}`+start))
+			go g.ServeHTTP(httptest.NewRecorder(), r)
+		}
+		<-time.After(2 * streams * memory.OverdraftTime) // the clock is fake
+		synctest.Wait()
+		if waiting := b.Stats().Waiting; waiting != streams-1 {
+			t.Errorf("%d streams wait for memory, want %d", waiting, streams-1)
+		}
+	})
 }

@@ -29,7 +29,7 @@ const (
 )
 
 const (
-	// pieceBytes is the most that is read or written at once.
+	// pieceBytes is the first buffer for a body, and the most that is written at once.
 	pieceBytes = 64 << 10
 	// growthFactor is how much the buffer for a body grows at a time. The buffer is not allocated at once,
 	// because a client could then hold memory by merely announcing a length.
@@ -121,8 +121,10 @@ func (r *requestReader) readAll() (text []byte, err error) {
 func (r *requestReader) next() ([]byte, error) {
 	if r.decoder == nil {
 		r.decoder = json.NewDecoder(r)
-	} else {
+	} else if r.held.bytes > 0 {
+		// The old reservation has a time limit for overdrawing, which would make the next overdraft permanent.
 		r.held.close()
+		r.held = newArrival(r.ctx)
 	}
 	defer r.slot.release()
 	r.read = 0
@@ -143,6 +145,13 @@ func (r *requestReader) next() ([]byte, error) {
 	}
 	r.held.shrinkTo(cap(request))
 	return request, nil
+}
+
+// close drops the buffers together with their charge. A stream stays open after an invalid or unfinished object,
+// and must not keep its text.
+func (r *requestReader) close() {
+	r.decoder, r.body = nil, http.NoBody
+	r.held.close()
 }
 
 // replaceDecoder continues with a new decoder, which first gets the input that the old one has read ahead.
@@ -179,7 +188,8 @@ func (r *requestReader) Read(p []byte) (n int, err error) {
 	if r.read >= r.gateway.objectLimit {
 		return 0, errTooLong
 	}
-	p = p[:min(len(p), r.gateway.objectLimit-r.read, pieceBytes)]
+	// What is read beyond the end of an object outlives its reservation, so the stream's fixed cost has to cover it.
+	p = p[:min(len(p), r.gateway.objectLimit-r.read, smallBytes)]
 	if r.read <= smallBytes { // the client may pause between the requests of a stream
 		n, err = r.body.Read(p)
 	} else {
