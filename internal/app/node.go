@@ -224,7 +224,7 @@ func (n *Node) serveEarly() {
 	pages := n.pages()
 	relay := n.member.verifier.Guard(n.console.serveRelay)
 	n.peerFronts = n.servePeers(route(hosted.RelayPath, relay, n.member.PeerHandler()))
-	conns := httpserver.NewConns(metricsConns).EvictIdle(n.out.Clock)
+	conns := httpserver.NewConns(metricsConns).EvictBusy(n.out.Clock)
 	for _, b := range n.metrics {
 		n.front(b, conns, httpserver.NewMetricsHandler(pages), nil, n.tls.forMetrics(b, n.cfg.ClientTLS))
 	}

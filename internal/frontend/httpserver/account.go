@@ -61,6 +61,7 @@ type accounted struct {
 		requests int                    // running handlers
 		streams  map[*exchange]struct{} // the requests of an HTTP/2 connection
 		traffic  grpcserver.Account     // may be nil
+		cancel   context.CancelFunc     // ends the requests; may be nil
 		evicted  bool
 		closed   bool
 	}
@@ -76,8 +77,11 @@ func (f *Front) openAccount(nc net.Conn) (net.Conn, *accounted) {
 	c.socket.abort = func() { _ = c.Close() } // the server that owns the connection will notice
 	c.mu.inHeaders = true
 	c.mu.Lock() // the budget may call Evict at once
-	defer c.mu.Unlock()
 	c.account = f.cfg.Memory.Open(memory.Host(nc.RemoteAddr()), acceptedBytes, c)
+	c.mu.Unlock()
+	if l := limitedBelow(nc); l != nil {
+		l.closeThrough(c)
+	}
 	return c, c
 }
 
@@ -126,7 +130,10 @@ func (f *Front) connContext(ctx context.Context, nc net.Conn) context.Context {
 	ctx = context.WithValue(ctx, accountedKey{}, c)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if f.cfg.Account != nil && !c.mu.closed {
+	ctx, c.mu.cancel = context.WithCancel(ctx)
+	if c.mu.closed {
+		c.mu.cancel()
+	} else if f.cfg.Account != nil {
 		c.mu.traffic = f.cfg.Account()
 		ctx = grpcserver.WithAccount(ctx, c.mu.traffic)
 	}
@@ -199,12 +206,16 @@ func (c *accounted) Write(p []byte) (int, error) {
 	return c.socket.write(c.Conn, p)
 }
 
-// Close closes the connection and its accounts.
+// Close closes the connection and its accounts. It also cancels the requests, whose memory is no longer counted,
+// because net/http does not notice that a connection is closed while there is unread input.
 func (c *accounted) Close() error {
 	c.mu.Lock()
-	counted := c.mu.traffic
+	counted, cancel := c.mu.traffic, c.mu.cancel
 	c.mu.traffic, c.mu.closed = nil, true
 	c.mu.Unlock()
+	if cancel != nil {
+		cancel()
+	}
 	if counted != nil {
 		counted.Close()
 	}

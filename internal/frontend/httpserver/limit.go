@@ -1,6 +1,7 @@
 package httpserver
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"errors"
@@ -11,19 +12,22 @@ import (
 	"time"
 
 	"keelson/internal/base/clock"
+	"keelson/internal/base/memory"
 )
 
 // Conns limits the total number of open connections across one or more listeners. At the limit, new
 // connections wait in the kernel's queue. With EvictIdle, the longest-idle connection is closed instead.
 type Conns struct {
-	maxConns func() int
-	clock    clock.Clock // nil without EvictIdle
+	maxConns  func() int
+	clock     clock.Clock // nil without EvictIdle
+	evictBusy bool
 
 	mu struct {
 		sync.Mutex
 		open    int
 		changed chan struct{} // closed when a connection closes or the idle list becomes non-empty
 		idle    list.List     // the idle *limited connections, longest idle first; used only with EvictIdle
+		all     list.List     // all *limited connections, oldest first; used only with EvictBusy
 	}
 }
 
@@ -39,6 +43,14 @@ func NewConns(maxConns func() int) *Conns {
 func (c *Conns) EvictIdle(clk clock.Clock) *Conns {
 	c.clock = clk
 	return c
+}
+
+// EvictBusy is like EvictIdle, but if no connection is idle, c closes the oldest connection of the host that has the
+// most. One host then cannot lock out the others by keeping its connections busy. It is for listeners whose requests
+// are short and change nothing.
+func (c *Conns) EvictBusy(clk clock.Clock) *Conns {
+	c.evictBusy = true
+	return c.EvictIdle(clk)
 }
 
 // minIdle is how long a connection must be idle before it can be evicted. It gives each client time
@@ -64,14 +76,11 @@ func (c *Conns) acquire(closed <-chan struct{}) bool {
 			c.mu.Unlock()
 			return true
 		}
-		changed, oldest := c.mu.changed, c.mu.idle.Front()
-		var due time.Duration
-		if oldest != nil {
-			due = minIdle - c.clock.Now().Sub(oldest.Value.(*limited).since)
-		}
+		changed := c.mu.changed
+		oldest, due := c.victimLocked()
 		c.mu.Unlock()
 		if oldest != nil && due <= 0 {
-			_ = oldest.Value.(*limited).Close() // the server that owns the connection will notice
+			oldest.evict()
 			continue
 		}
 		var timer clock.Timer
@@ -96,6 +105,26 @@ func (c *Conns) acquire(closed <-chan struct{}) bool {
 	}
 }
 
+// victimLocked returns the connection to evict, and how long it is still protected. It returns nil if there is none.
+func (c *Conns) victimLocked() (victim *limited, due time.Duration) {
+	if oldest := c.mu.idle.Front(); oldest != nil {
+		victim = oldest.Value.(*limited)
+		due = minIdle - c.clock.Now().Sub(victim.since)
+	}
+	if victim != nil && due <= 0 || c.mu.all.Len() == 0 {
+		return victim, due
+	}
+	counts, most := map[string]int{}, 0
+	for e := c.mu.all.Back(); e != nil; e = e.Prev() {
+		l := e.Value.(*limited)
+		counts[l.host]++
+		if counts[l.host] >= most {
+			victim, most = l, counts[l.host]
+		}
+	}
+	return victim, minIdle - c.clock.Now().Sub(victim.opened)
+}
+
 // notifyLocked wakes the listeners that wait in acquire.
 func (c *Conns) notifyLocked() {
 	close(c.mu.changed)
@@ -111,6 +140,9 @@ func (c *Conns) release(l *limited) {
 		return
 	}
 	l.closed = true
+	if l.listed != nil {
+		c.mu.all.Remove(l.listed)
+	}
 	if l.idle != nil {
 		c.mu.idle.Remove(l.idle)
 		l.idle = nil
@@ -172,6 +204,12 @@ type limited struct {
 	requests int
 	since    time.Time     // when the last request ended
 	idle     *list.Element // in conns.idle; nil during a request, after Close, and without EvictIdle
+	above    net.Conn      // the wrapper that has to be closed instead; may be nil
+
+	// Set once, and only with EvictBusy.
+	host   string
+	opened time.Time
+	listed *list.Element // in conns.all
 }
 
 // hold wraps a connection for which acquire has succeeded.
@@ -180,6 +218,9 @@ func (c *Conns) hold(nc net.Conn) *limited {
 	if c.clock != nil {
 		c.mu.Lock()
 		l.idleLocked()
+		if c.evictBusy {
+			l.host, l.opened, l.listed = memory.Host(nc.RemoteAddr()), l.since, c.mu.all.PushBack(l)
+		}
 		c.mu.Unlock()
 	}
 	return l
@@ -191,6 +232,21 @@ func (c *limited) idleLocked() {
 	if c.conns.mu.idle.Len() == 1 {
 		c.conns.notifyLocked()
 	}
+}
+
+// closeThrough makes evict close the given wrapper of c, so that its requests end and its memory is released.
+func (c *limited) closeThrough(above net.Conn) {
+	c.conns.mu.Lock()
+	defer c.conns.mu.Unlock()
+	c.above = above
+}
+
+// evict closes the connection. The server that owns it will notice.
+func (c *limited) evict() {
+	c.conns.mu.Lock()
+	outermost := cmp.Or(c.above, net.Conn(c))
+	c.conns.mu.Unlock()
+	_ = outermost.Close()
 }
 
 func (c *limited) Close() error {

@@ -1,6 +1,7 @@
 package httpserver
 
 import (
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -144,6 +145,42 @@ func TestEvictIdleAfterRequest(t *testing.T) {
 		<-time.After(2 * minIdle) // virtual time
 		if len(acquired) == 0 {
 			t.Error("the new connection still waits, want it to replace the idle one")
+		}
+	})
+}
+
+// fromHost is a connection with the given remote address.
+type fromHost struct {
+	net.Conn
+	ip net.IP
+}
+
+func (c fromHost) RemoteAddr() net.Addr { return &net.TCPAddr{IP: c.ip} }
+
+// TestEvictBusy checks that a host whose connections are all busy loses them, oldest first, and that their
+// requests end although net/http has stopped reading.
+func TestEvictBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, cfg, ended := newQueue(&net.TCPAddr{}), frontConfig(nil), make(chan string, 5)
+		cfg.Memory, cfg.Clock = runBudget(t, 1<<30), clock.Real{}
+		cfg.HTTP = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			<-r.Context().Done()
+			ended <- r.URL.Path
+		})
+		f := Serve(NewConns(func() int { return 3 }).EvictBusy(clock.Real{}).Limit(l), cfg)
+		t.Cleanup(func() { _ = f.Shutdown(t.Context()) }) // the context has ended, so connections are closed
+		for i, host := range []byte{1, 2, 2, 2, 3} {
+			near, far := net.Pipe()
+			defer near.Close()
+			l.put(fromHost{far, net.IPv4(10, 0, 0, host)})
+			fmt.Fprintf(near, "POST /%d HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n", i)
+			synctest.Wait()
+		}
+		if len(ended) != 2 {
+			t.Fatalf("%d requests have ended, want 2", len(ended))
+		}
+		if first, second := <-ended, <-ended; first != "/1" || second != "/2" {
+			t.Errorf("requests %s and %s have ended, want /1 and /2, the oldest of the largest host", first, second)
 		}
 	})
 }
