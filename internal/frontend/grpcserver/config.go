@@ -51,6 +51,8 @@ type Config struct {
 
 	// HTTP serves requests that are not gRPC. If it is nil, they get status 415, as with grpc-go.
 	HTTP http.Handler
+	// OnlyHTTP passes gRPC requests to HTTP as well.
+	OnlyHTTP bool
 	// Codec encodes the messages of registered methods. The default is gRPC's "proto" codec.
 	Codec encoding.CodecV2
 	// Observer may be nil.

@@ -17,7 +17,7 @@ func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 	open, full := len(c.mu.streams.open), c.mustRefuseLocked(h)
 	closing := c.mu.closed || c.mu.drain.closing || c.mu.drain.finalSent && id > c.mu.drain.last
 	c.mu.Unlock()
-	http := !h.grpc && cfg.HTTP != nil
+	http := (!h.grpc || cfg.OnlyHTTP) && cfg.HTTP != nil
 	switch {
 	case closing:
 		return nil

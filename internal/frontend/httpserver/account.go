@@ -24,9 +24,6 @@ const (
 	tlsBytes = 24 << 10
 	// httpBytes covers net/http's goroutines and buffers, and a request with ordinary headers.
 	httpBytes = 24 << 10
-	// streamBytes covers a request on an HTTP/2 connection, and windowBytes the unread part of its body.
-	streamBytes = 16 << 10
-	windowBytes = 64 << 10
 
 	// headerLineBytes is what a parsed header line costs in addition to its text.
 	headerLineBytes = 100
@@ -44,11 +41,9 @@ type accounted struct {
 	net.Conn
 	clock   clock.Clock
 	account *memory.Account
-	socket  exchange // also stands for the current request, unless the protocol is HTTP/2
+	socket  exchange // also stands for the current request
 	// passive is set before the connection is handed to the gRPC server, which keeps an account of its own.
 	passive bool
-	// multiplexed is set before an HTTP/2 connection is handed to net/http.
-	multiplexed bool
 
 	mu struct {
 		sync.Mutex
@@ -58,10 +53,9 @@ type accounted struct {
 		read      int                 // bytes of the current headers
 		charged   int                 // how many of those bytes the reservation covers
 
-		requests int                    // running handlers
-		streams  map[*exchange]struct{} // the requests of an HTTP/2 connection
-		traffic  grpcserver.Account     // may be nil
-		cancel   context.CancelFunc     // ends the requests; may be nil
+		requests int                // running handlers
+		traffic  grpcserver.Account // may be nil
+		cancel   context.CancelFunc // ends the requests; may be nil
 		evicted  bool
 		closed   bool
 	}
@@ -74,7 +68,6 @@ func (f *Front) openAccount(nc net.Conn) (net.Conn, *accounted) {
 	}
 	c := &accounted{Conn: nc, clock: f.cfg.Clock}
 	c.socket.clock = c.clock
-	c.socket.abort = func() { _ = c.Close() } // the server that owns the connection will notice
 	c.mu.inHeaders = true
 	c.mu.Lock() // the budget may call Evict at once
 	c.account = f.cfg.Memory.Open(memory.Host(nc.RemoteAddr()), acceptedBytes, c)
@@ -108,13 +101,10 @@ func (c *accounted) handToGRPC() {
 // handToHTTP charges what net/http needs for the connection. The known argument is c with all its wrappers.
 func (c *accounted) handToHTTP(known net.Conn) {
 	c.account.Add(memory.Connections, httpBytes)
-	secure, ok := known.(*tls.Conn)
-	if !ok {
-		return
+	if _, ok := known.(*tls.Conn); ok {
+		// The connection keeps the buffer of its handshake, and the client's certificates.
+		c.account.Add(memory.Connections, 2*c.endHeaders(true))
 	}
-	c.multiplexed = secure.ConnectionState().NegotiatedProtocol == alpnHTTP2
-	// The connection keeps the buffer of its handshake, and the client's certificates.
-	c.account.Add(memory.Connections, 2*c.endHeaders(!c.multiplexed))
 }
 
 // connContext returns the context for the requests of a connection. It has the same values as the contexts that
@@ -147,7 +137,7 @@ type accountedKey struct{}
 // complete, and active until its response is sent.
 func followState(nc net.Conn, state http.ConnState) {
 	c := accountedBelow(nc)
-	if c != nil && !c.multiplexed && (state == http.StateActive || state == http.StateIdle) {
+	if c != nil && (state == http.StateActive || state == http.StateIdle) {
 		c.endHeaders(state == http.StateIdle)
 	}
 }
@@ -224,20 +214,12 @@ func (c *accounted) Close() error {
 }
 
 // ResetStalled implements memory.Owner. With HTTP/1.1, the only way to end a request is to close its connection.
-func (c *accounted) ResetStalled(patience time.Duration) (found bool) {
-	if c.socket.isStalled(patience) {
-		c.socket.abort()
-		return true
+func (c *accounted) ResetStalled(patience time.Duration) bool {
+	if !c.socket.isStalled(patience) {
+		return false
 	}
-	c.mu.Lock() // held throughout, because a stream must not be touched once its handler has returned
-	defer c.mu.Unlock()
-	for stream := range c.mu.streams {
-		if stream.isStalled(patience) {
-			stream.abort()
-			found = true
-		}
-	}
-	return found
+	_ = c.Close() // the server that owns the connection will notice
+	return true
 }
 
 // Evict implements memory.Owner. The first call lets running handlers finish.
@@ -247,7 +229,7 @@ func (c *accounted) Evict() {
 	c.mu.evicted = true
 	c.mu.Unlock()
 	if !spared {
-		c.socket.abort()
+		_ = c.Close() // the server that owns the connection will notice
 	}
 }
 
@@ -268,18 +250,12 @@ func chargeRequests(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		x, cost := &c.socket, headerCost(r)
-		if c.multiplexed {
-			x = newStreamExchange(c.clock, w)
-			w = &timedWriter{ResponseWriter: w, exchange: x}
-			r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
-			cost += streamBytes + int(min(uint64(r.ContentLength), windowBytes)) // -1 means unknown
-		}
+		cost := headerCost(r)
 		if r.ContentLength > 0 {
-			r = withBody(r, &timedBody{ReadCloser: r.Body, exchange: x})
+			r = withBody(r, &timedBody{ReadCloser: r.Body, exchange: &c.socket})
 		}
-		c.countRequest(x, 1, cost)
-		defer c.countRequest(x, -1, cost)
+		c.countRequest(1, cost)
+		defer c.countRequest(-1, cost)
 		next.ServeHTTP(w, r)
 	})
 }
@@ -293,20 +269,11 @@ func withBody(r *http.Request, body *timedBody) *http.Request {
 }
 
 // countRequest counts the start (1) or end (-1) of a request that costs the given number of bytes.
-func (c *accounted) countRequest(x *exchange, change, cost int) {
+func (c *accounted) countRequest(change, cost int) {
 	c.account.Add(memory.Requests, change*cost)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.requests += change
-	switch {
-	case !c.multiplexed:
-	case change < 0:
-		delete(c.mu.streams, x)
-	case c.mu.streams == nil:
-		c.mu.streams = map[*exchange]struct{}{x: {}}
-	default:
-		c.mu.streams[x] = struct{}{}
-	}
 }
 
 // headerCost returns the memory that the parsed headers of a request use.

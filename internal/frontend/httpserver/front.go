@@ -9,6 +9,7 @@ import (
 	"math"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -36,7 +37,8 @@ type FrontConfig struct {
 	// GRPC serves gRPC connections until the listener is closed, like (*grpc.Server).Serve. Stop
 	// that server before Shutdown.
 	GRPC func(net.Listener) error
-	// AllHTTP2 passes all HTTP/2 connections to GRPC, even from clients that also support HTTP/1.1.
+	// AllHTTP2 passes all HTTP/2 connections to GRPC, even from clients that also support HTTP/1.1. Memory
+	// implies it.
 	AllHTTP2 bool
 	// RejectGRPC reports whether new connections from gRPC clients should be closed immediately. Clients
 	// that offer HTTP/1.1, such as probes, are still served. RejectGRPC may be nil.
@@ -76,7 +78,8 @@ type Front struct {
 	listener net.Listener
 	// handshake is the TLS configuration, or nil if the listener does not use TLS.
 	handshake *tls.Config
-	http      *http.Server // nil if HTTP is not served
+	http      *http.Server       // nil if HTTP is not served
+	http2     *grpcserver.Server // usually nil; see startHTTP2
 	httpConn  *queue
 	grpcConn  *queue
 	routines  sync.WaitGroup
@@ -120,6 +123,7 @@ func Serve(l net.Listener, cfg FrontConfig) *Front {
 }
 
 func (f *Front) start() {
+	f.startHTTP2()
 	httpFrom := net.Listener(f.httpConn)
 	// net/http starts HeaderTimeout as soon as it gets a connection, so a connection that is allowed to stay idle
 	// is held back until its first byte arrives.
@@ -135,8 +139,9 @@ func (f *Front) start() {
 			IdleTimeout:       f.cfg.IdleTimeout,
 			ConnContext:       f.connContext,
 			ConnState:         followState,
-			HTTP2:             f.http2Config(),
 			ErrorLog:          log.New(io.Discard, "", 0), // do not log errors caused by clients
+			// net/http would replace a larger value with its default of 250.
+			HTTP2: &http.HTTP2Config{MaxConcurrentStreams: min(f.cfg.MaxConcurrentStreams, math.MaxInt32)},
 		}
 		f.run(func() error { return f.http.Serve(httpFrom) })
 	}
@@ -145,15 +150,19 @@ func (f *Front) start() {
 	}
 }
 
-func (f *Front) http2Config() *http.HTTP2Config {
-	return &http.HTTP2Config{
-		// net/http would replace a larger value with its default of 250.
-		MaxConcurrentStreams: min(f.cfg.MaxConcurrentStreams, math.MaxInt32),
-		// Requests that wait for memory leave their bodies unread. They must not use up the window of
-		// the connection, which the requests that hold the memory need in order to finish.
-		MaxReceiveBufferPerStream:     windowBytes,
-		MaxReceiveBufferPerConnection: 1 << 30,
+// startHTTP2 starts a gRPC server without methods if the Front has a budget, offers HTTP/2, and has no other server
+// for it. net/http cannot take that part, because it allocates frames, headers and streams before any handler could
+// charge them or make the client wait.
+func (f *Front) startHTTP2() {
+	if f.cfg.Memory == nil || f.cfg.GRPC != nil || f.handshake == nil ||
+		!slices.Contains(f.handshake.NextProtos, alpnHTTP2) {
+		return
 	}
+	f.http2 = grpcserver.New(grpcserver.Config{
+		Clock: f.cfg.Clock, Logger: f.cfg.Logger, Memory: f.cfg.Memory, Account: f.cfg.Account,
+		HTTP: f.cfg.HTTP, OnlyHTTP: true, ConnInfo: authInfo, MaxConcurrentStreams: uint32(f.cfg.MaxConcurrentStreams),
+	})
+	f.run(func() error { return f.http2.ServeWithoutKeepAlive(f.grpcConn) })
 }
 
 // run calls the serve function in a goroutine. If that function fails, the Front stops and Err returns the error.
@@ -203,6 +212,10 @@ func (f *Front) Shutdown(ctx context.Context) error {
 		if herr := f.http.Shutdown(ctx); herr != nil && !errors.Is(herr, net.ErrClosed) {
 			err = errors.Join(herr, f.http.Close())
 		}
+	}
+	if f.http2 != nil {
+		defer context.AfterFunc(ctx, f.http2.Stop)()
+		f.http2.GracefulStop()
 	}
 	_ = f.httpConn.Close()
 	_ = f.grpcConn.Close()
@@ -270,7 +283,7 @@ func (f *Front) route(c net.Conn, charged *accounted) {
 
 // rejectsGRPC reports whether an HTTP/2 connection is to be closed because of RejectGRPC.
 func (f *Front) rejectsGRPC(c net.Conn) bool {
-	if f.cfg.RejectGRPC == nil || !f.cfg.RejectGRPC() {
+	if f.cfg.GRPC == nil || f.cfg.RejectGRPC == nil || !f.cfg.RejectGRPC() {
 		return false
 	}
 	secure, ok := c.(*tls.Conn)

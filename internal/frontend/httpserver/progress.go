@@ -3,7 +3,6 @@ package httpserver
 import (
 	"context"
 	"io"
-	"net/http"
 	"sync"
 	"time"
 
@@ -13,11 +12,10 @@ import (
 // progressBytes is how much a client has to send or read for it to count as progress. Less is a trickle.
 const progressBytes = 128 << 10
 
-// exchange measures how long a connection or a request has been waiting for its client. The memory budget aborts
-// an exchange that is stalled, but only if other clients need its memory.
+// exchange measures how long a connection has been waiting for its client. The memory budget closes
+// a connection that is stalled, but only if other clients need its memory.
 type exchange struct {
 	clock clock.Clock
-	abort func() // makes all reads and writes fail
 
 	mu               sync.Mutex
 	upload, download transfer
@@ -28,16 +26,6 @@ type transfer struct {
 	since  time.Time     // when the current read or write began; zero if there is none
 	waited time.Duration // spent in earlier reads or writes since the last progress
 	bytes  int           // moved since the last progress
-}
-
-// newStreamExchange returns the exchange of an HTTP/2 request.
-func newStreamExchange(c clock.Clock, w http.ResponseWriter) *exchange {
-	return &exchange{clock: c, abort: func() {
-		control, past := http.NewResponseController(w), time.Unix(1, 0)
-		// These fail only if the stream has ended already.
-		_ = control.SetReadDeadline(past)
-		_ = control.SetWriteDeadline(past)
-	}}
 }
 
 func (x *exchange) begin(t *transfer) {
@@ -97,16 +85,10 @@ func (x *exchange) write(w io.Writer, p []byte) (written int, err error) {
 	}
 }
 
-// exchangeKey is the context key for the *exchange of an HTTP/2 request.
-type exchangeKey struct{}
-
 // ReadStarted reads from r, which yields the rest of a message that the client of ctx has begun to send. The time
 // that it blocks counts as a stall. It is for WebSockets and bodies of unknown length, where only the handler knows
 // whether the client is in the middle of a message. Bodies of known length are always read this way.
 func ReadStarted(ctx context.Context, r io.Reader, p []byte) (int, error) {
-	if x, ok := ctx.Value(exchangeKey{}).(*exchange); ok {
-		return x.read(r, p)
-	}
 	if c, ok := ctx.Value(accountedKey{}).(*accounted); ok {
 		return c.socket.read(r, p)
 	}
@@ -120,24 +102,3 @@ type timedBody struct {
 }
 
 func (b *timedBody) Read(p []byte) (int, error) { return b.exchange.read(b.ReadCloser, p) }
-
-// timedWriter is the response to an HTTP/2 request, which can wait for flow control while the socket is writable.
-type timedWriter struct {
-	http.ResponseWriter
-	exchange *exchange
-}
-
-func (w *timedWriter) Write(p []byte) (int, error) { return w.exchange.write(w.ResponseWriter, p) }
-
-// Flush implements http.Flusher.
-func (w *timedWriter) Flush() { _ = w.FlushError() }
-
-// FlushError implements http.ResponseController's Flush.
-func (w *timedWriter) FlushError() error {
-	w.exchange.begin(&w.exchange.download)
-	defer w.exchange.end(&w.exchange.download, 0)
-	return http.NewResponseController(w.ResponseWriter).Flush()
-}
-
-// Unwrap lets an http.ResponseController reach the stream.
-func (w *timedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -76,6 +76,8 @@ func (f *Front) secure(c net.Conn) (net.Conn, *queue) {
 		}
 		_ = conn.Close()
 		return nil, nil
+	case h2 && f.cfg.Memory != nil: // see startHTTP2
+		return conn, f.grpcConn
 	case f.cfg.HTTP == nil || f.cfg.GRPC != nil && h2 && (f.cfg.AllHTTP2 || !raw.offersHTTP1):
 		return conn, f.grpcConn
 	}

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -257,21 +256,21 @@ func TestShutdownDuringHandshake(t *testing.T) {
 	}
 }
 
-// TestChargedTLSConnections checks the context of a request over TLS, and that an unread response can be reset.
+// TestChargedTLSConnections checks the context of a request over TLS, and that Shutdown ends an unread response.
 func TestChargedTLSConnections(t *testing.T) {
 	for _, h2 := range []bool{false, true} {
-		owners, failed := make(chan memory.Owner, 1), make(chan struct{})
+		failed := make(chan struct{})
 		f := newSecureFront(t, func(c *FrontConfig) {
 			c.GRPC, c.Memory = nil, memory.New(memory.Config{Total: 1 << 30, Clock: c.Clock})
+			c.RejectGRPC = func() bool { return true }
 			c.HTTP = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				defer close(failed)
 				p, _ := peer.FromContext(r.Context())
 				held := memory.FromContext(r.Context()).Held()
-				if p.AuthInfo == nil || held < tlsBytes+httpBytes || (r.ProtoMajor == 2) != h2 {
-					t.Errorf("%s: got TLS state %v and %d bytes held, want a state and the cost of TLS and HTTP",
+				if p.AuthInfo == nil || r.TLS == nil || held < tlsBytes || (r.ProtoMajor == 2) != h2 {
+					t.Errorf("%s: got TLS state %v and %d bytes held, want a state and the cost of the connection",
 						r.Proto, p.AuthInfo, held)
 				}
-				owners <- r.Context().Value(accountedKey{}).(*accounted)
 				var err error
 				for piece := make([]byte, 1<<20); err == nil; {
 					_, err = w.Write(piece)
@@ -279,15 +278,34 @@ func TestChargedTLSConnections(t *testing.T) {
 			})
 		})
 		transport := &http.Transport{TLSClientConfig: f.tls(), ForceAttemptHTTP2: h2}
-		resp, err := (&http.Client{Transport: transport}).Get("https://" + f.Addr().String())
+		resp, err := (&http.Client{Transport: transport}).Post("https://"+f.Addr().String(), "application/grpc", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for owner := <-owners; !owner.ResetStalled(10 * time.Millisecond); {
-			runtime.Gosched()
-		}
+		expired, cancel := context.WithCancel(t.Context())
+		cancel()
+		_ = f.Shutdown(expired) // it reports the unfinished request
 		<-failed
 		resp.Body.Close()
 		transport.CloseIdleConnections()
 	}
+}
+
+// TestHTTP2WithBudgetAvoidsNetHTTP checks that HTTP/2 goes to the server that charges frames and headers.
+func TestHTTP2WithBudgetAvoidsNetHTTP(t *testing.T) {
+	f := newSecureFront(t, func(c *FrontConfig) {
+		c.GRPC, c.Memory = nil, memory.New(memory.Config{Total: 1 << 30, Clock: c.Clock})
+		c.HTTP = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if byNetHTTP := r.Context().Value(http.ServerContextKey) != nil; byNetHTTP || r.ProtoMajor != 2 {
+				t.Errorf("got %s, served by net/http: %t; want HTTP/2 from package grpcserver", r.Proto, byNetHTTP)
+			}
+		})
+	})
+	transport := &http.Transport{TLSClientConfig: f.tls(), ForceAttemptHTTP2: true}
+	defer transport.CloseIdleConnections()
+	resp, err := (&http.Client{Transport: transport}).Get("https://" + f.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
 }
