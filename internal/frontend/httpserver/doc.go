@@ -7,7 +7,8 @@
 // the connection to the gRPC or HTTP server.
 //
 // A Front charges each client connection to the memory budget (account.go), and lets the budget find the requests
-// that wait for their client without progress (progress.go).
+// that wait for their client without progress (progress.go). With a budget, package grpcserver serves all HTTP/2
+// connections and keeps their accounts.
 //
 // Other packages determine health (see Health), collect metrics (observability), load certificates (tlsconf),
 // and serve gRPC (grpcserver) and the JSON API under /v3/ (jsongateway).
