@@ -259,16 +259,18 @@ func TestOpenStreamsKeepOnlyWhatIsCharged(t *testing.T) {
 		"complete object":   start + `"}}`,
 		"read ahead":        strings.Repeat(" ", 256<<10) + "{}" + start,
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			g := newGateway(t, silentStream{ctx: t.Context(), paused: name == "read ahead"}, 2<<20)
-			account := runBudget(t, 1<<30).Open("client", 0, nil)
-			before := liveHeap()
-			for range streams {
-				go g.ServeHTTP(httptest.NewRecorder(), requestFrom(t, account, "/v3/watch", openBody(t, text)))
-			}
-			if kept, held := liveHeap()-before, account.Held(); kept > 2*held {
-				t.Errorf("%s: the streams keep %d bytes, want about the %d that are charged", name, kept, held)
-			}
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := newGateway(t, silentStream{ctx: t.Context(), paused: name == "read ahead"}, 2<<20)
+				account := runBudget(t, 1<<30).Open("client", 0, nil)
+				before := liveHeap()
+				for range streams {
+					go g.ServeHTTP(httptest.NewRecorder(), requestFrom(t, account, "/v3/watch", openBody(t, text)))
+				}
+				if kept, held := liveHeap()-before, account.Held(); kept > 2*held {
+					t.Errorf("the streams keep %d bytes, want about the %d that are charged", kept, held)
+				}
+			})
 		})
 	}
 }
