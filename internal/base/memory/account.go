@@ -36,9 +36,10 @@ type Account struct {
 	// Guarded by Budget.mu.
 	client    *client           // nil after Close
 	excess    int64             // the part of paid beyond the fixed cost and guaranteedBytes
-	waiters   [stages]list.List // of *waiter, oldest first
+	waiters   [stages]list.List // of *waiter, in the order in which they are served
 	resets    int               // how often stalled streams were reset
 	evictedAt time.Time
+	disowned  bool
 }
 
 // blockBytes is the least that an account takes from the budget at a time. An account keeps at least
@@ -117,6 +118,24 @@ func (a *Account) leaveLocked() {
 		delete(a.budget.mu.clients, a.client.name)
 	}
 	a.client = nil
+}
+
+// Disown says that the connection has ended, although work for it continues. The charges count until Close, so they
+// slow down the client's other connections. The owner is not asked for memory anymore, and no other connection is
+// evicted in its place.
+func (a *Account) Disown() {
+	if a == nil {
+		return
+	}
+	b := a.budget
+	now := b.cfg.Clock.Now()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	a.disowned = true
+	if a.evictedAt.IsZero() {
+		a.evictedAt = now
+		b.mu.evicting += a.paid.Load()
+	}
 }
 
 // Close releases everything that the account holds, including its reservations. Requests that are waiting for

@@ -284,7 +284,7 @@ func (b *Budget) holdersLocked(include func(*Account) bool) []holder {
 	for _, c := range b.mu.clients {
 		hostRanks := c.hostRanksLocked()
 		for a := range c.accounts {
-			if a.owner != nil && include(a) {
+			if a.owner != nil && !a.disowned && include(a) {
 				h := a.holderLocked()
 				h.hostRank = hostRanks[a.host]
 				holders = append(holders, h)

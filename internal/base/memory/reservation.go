@@ -284,6 +284,9 @@ func (b *Budget) enqueueLocked(w *waiter) {
 	b.mu.tickets++
 	w.ticket = b.mu.tickets
 	w.element = r.account.waiters[r.stage].PushBack(w)
+	if r.stage == arriving && r.held > 0 { // it frees what it holds only by finishing, so it goes before new requests
+		r.account.waiters[r.stage].MoveToFront(w.element)
+	}
 	r.waiter = w
 	b.mu.waiting[r.account] = struct{}{}
 	b.mu.counts.Waits++

@@ -18,6 +18,12 @@ func budgetOf(t testing.TB, total int) *memory.Budget {
 	var running sync.WaitGroup
 	running.Go(func() { b.Run(ctx) })
 	t.Cleanup(func() {
+		// Calls that were canceled keep their account open until they respond.
+		ticker := time.NewTicker(time.Millisecond)
+		defer ticker.Stop()
+		for start := time.Now(); len(b.Stats().ByClient) > 0 && time.Since(start) < patience/4; {
+			<-ticker.C
+		}
 		cancel()
 		running.Wait()
 		if left := b.Stats().ByClient; len(left) > 0 {

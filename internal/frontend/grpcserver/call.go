@@ -165,6 +165,7 @@ func (c *Call) respondLocked(st *status.Status) {
 	cn.mu.calls.inflight--
 	cn.addInflightLocked(-c.size)
 	c.handlerEndedLocked()
+	cn.closeAccountIfDoneLocked()
 	if c.state.closed {
 		cn.releaseCallLocked(c)
 	} else {

@@ -56,6 +56,22 @@ func (c *conn) openAccount() {
 	c.ctx = memory.NewContext(c.ctx, c.memory)
 }
 
+// closeAccount closes the memory account of a connection that has ended. Calls that are still running, such as writes
+// in raft, keep it open. Otherwise a client could pile up their memory by reconnecting.
+func (c *conn) closeAccount() {
+	c.memory.Disown()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.removed = true
+	c.closeAccountIfDoneLocked()
+}
+
+func (c *conn) closeAccountIfDoneLocked() {
+	if c.mu.removed && c.mu.calls.inflight == 0 {
+		c.memory.Close()
+	}
+}
+
 // fixedCost returns the memory of an idle connection.
 func (c *conn) fixedCost() int {
 	if c.tls != nil {
@@ -114,7 +130,7 @@ func (c *conn) chargeOutputLocked() {
 }
 
 // setHeldLocked sets how many bytes of requests the stream holds. It charges those that the reservation of a long
-// message does not cover, as when a compressed message expands.
+// message does not cover.
 func (s *stream) setHeldLocked(bytes int) {
 	charge := max(0, bytes-s.recv.long.paidBytes())
 	s.conn.memory.Add(memory.Requests, charge-s.recv.charged)

@@ -53,11 +53,13 @@ type conn struct {
 	mu struct {
 		lockorder.Mutex[lockorder.Conn]
 		closed  bool // if set, no more streams are opened and nothing more is sent
+		removed bool // the connection has left the Server, and only its calls keep the memory account open
 		streams streamTable
 		// Receiving.
 		throttle        throttle
 		calls           callCounts
-		readBufferGrown bool // the read buffer shrinks when the connection is silent
+		resumable       []*stream // paused streams that the reader may continue with
+		readBufferGrown bool      // the read buffer shrinks when the connection is silent
 		// Sending.
 		out      output
 		headers  headerEncoder

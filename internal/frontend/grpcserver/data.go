@@ -66,17 +66,25 @@ func (c *conn) handleData(s *stream, data []byte, end, responseEnded bool) error
 		s.rejectRequest(st)
 		return nil
 	}
-	if end {
+	if err := s.dataHandled(end); err != nil || end || len(data) > 0 {
+		return err
+	}
+	return c.countEmptyFrame()
+}
+
+// dataHandled is called after the receiver was given all that it can have so far. The end argument says whether
+// END_STREAM has arrived. If so, the caller must not use the stream afterwards.
+func (s *stream) dataHandled(end bool) error {
+	if p := s.request.paused; p != nil {
+		p.ended = end
+	} else if end {
 		if _, isCall := s.receiver.(*Call); !isCall {
 			s.updateWindow() // charges the last frame, which may wait for the handler
 		}
-		return c.endOfRequest(s)
+		return s.conn.endOfRequest(s)
 	}
 	s.receiver.retain()
 	s.updateWindow()
-	if len(data) == 0 {
-		return c.countEmptyFrame()
-	}
 	return nil
 }
 
@@ -85,6 +93,10 @@ func (c *conn) handleData(s *stream, data []byte, end, responseEnded bool) error
 func (c *conn) endOfRequest(s *stream) error {
 	if n := s.headers.contentLength; n >= 0 && s.request.received < n {
 		return c.resetStream(s.id, http2.ErrCodeProtocol)
+	}
+	if p := s.request.paused; p != nil { // the request ended with trailers
+		p.ended = true
+		return nil
 	}
 	var st *status.Status
 	if s.request.partial.need > 0 || s.request.partial.len() > 0 {
@@ -103,7 +115,7 @@ func (c *conn) endOfRequest(s *stream) error {
 func (s *stream) updateWindow() {
 	c := s.conn
 	p := &s.request.partial
-	held, missing := p.capacity(), max(0, p.need-p.len())
+	held, missing := p.capacity()+s.request.paused.capacity(), max(0, p.need-p.len())
 	if call, ok := s.receiver.(*Call); ok && call.hasMsg {
 		held += cap(*call.pooled) // the message is complete, but END_STREAM has not arrived
 	}
@@ -130,6 +142,9 @@ func (s *stream) rejectRequest(st *status.Status) {
 	c.mu.Lock()
 	if !s.response.ended && !s.state.closed {
 		s.notifyClosedLocked(st.Err())
+	}
+	if _, isCall := s.receiver.(*Call); !isCall || s.state.pending {
+		s.releaseLongLocked()
 	}
 	s.endResponseLocked(st)
 	c.wakeLocked()

@@ -31,7 +31,7 @@
 // the client is slowed down, and other connections are not delayed:
 //
 //	the account must wait    small stream windows and few new streams; a long request waits for its memory;
-//	                         calls start a few at a time
+//	                         so does a compressed one, before it expands; small calls start a few at a time
 //	the account is full      no additional streams; what exceeds the announced limits gets REFUSED_STREAM
 //	others need the memory   streams that have stalled are reset, and started writes only after a minute
 //	the budget is used up    GOAWAY; started writes get ten seconds, and all other streams are reset
@@ -62,7 +62,7 @@
 //	server, conn                       listeners, connections
 //	reader, dispatch                   the read loop, frames by type
 //	headerblocks, newstream            HEADERS and CONTINUATION open a stream
-//	data, messages                     DATA is split into messages
+//	data, messages, expand             DATA is split into messages, which are decompressed
 //	control, keepalive, ticks          SETTINGS, PING and other control frames; timers
 //
 //	charges, pressure, reclaim         memory: what is charged, throttling, resets and eviction

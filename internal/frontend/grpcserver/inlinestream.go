@@ -188,7 +188,8 @@ func (s *Stream) Reset() {
 }
 
 // Throttle stops or resumes granting flow-control window to the client. A handler with a backlog uses
-// it to slow the client down. Messages that fit into the window already granted still arrive.
+// it to slow the client down. Messages that fit into the window already granted still arrive, unless
+// they are compressed.
 func (s *Stream) Throttle(on bool) {
 	c := s.conn
 	c.mu.Lock()

@@ -1,12 +1,9 @@
 package grpcserver
 
 import (
-	"bytes"
 	"encoding/binary"
-	"io"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/status"
 
 	"keelson/internal/base/bufpool"
@@ -63,14 +60,18 @@ func (p *partialMessage) free() {
 
 // parseMessages splits the content of DATA frames into messages and delivers them.
 func (s *stream) parseMessages(b []byte) *status.Status {
-	for len(b) > 0 {
-		if s.request.partial.buf == nil && len(b) >= prefixBytes {
+	if p := s.request.paused; p != nil {
+		p.rest = append(p.rest, b...)
+		return nil
+	}
+	for len(b) > 0 && s.request.paused == nil {
+		if s.request.partial.buf == nil && len(b) >= prefixBytes && b[0] == 0 {
 			n, st := s.conn.srv.messageLength(b)
 			if st != nil {
 				return st
 			}
 			if total := prefixBytes + n; len(b) >= total {
-				if st := s.deliverMessage(b[0], b[prefixBytes:total]); st != nil {
+				if st := s.receiver.message(b[prefixBytes:total]); st != nil {
 					return st
 				}
 				b = b[total:]
@@ -117,85 +118,40 @@ func (s *stream) collectMessage(b []byte) (rest []byte, st *status.Status) {
 	if p.len() < p.need {
 		return nil, nil
 	}
-	whole := *p
-	*p = partialMessage{}
-	m := *whole.buf
-	st = s.deliverMessage(m[0], m[prefixBytes:])
-	s.releaseBuffer(whole.buf)
-	if _, ok := s.receiver.(*Call); !ok { // a Call keeps its reservation until it has a response
-		s.conn.mu.Lock()
-		paid := s.recv.long.paidBytes()
-		s.releaseLongLocked()
-		if paid > 0 { // an admitted message that waits for its handler is no reason to reset the stream
-			s.setHeldLocked(min(paid, s.recv.unread))
-		}
-		s.conn.mu.Unlock()
-	}
-	return b, st
+	return b, s.deliverMessage(b)
 }
 
-// deliverMessage decompresses one message if necessary and passes it to the receiver. The flag argument is
-// gRPC's Compressed-Flag.
-func (s *stream) deliverMessage(flag byte, b []byte) *status.Status {
-	switch flag {
-	case 0:
-		return s.receiver.message(b)
-	case 1:
-		if s.compressor == nil {
-			return status.New(codes.Internal, "grpc: compressed flag set with identity or empty encoding")
-		}
-		whole, st := s.conn.srv.decompress(s.compressor, b)
-		if st == nil {
-			st = s.receiver.message(*whole)
-			s.releaseBuffer(whole)
-		}
-		return st
+// deliverMessage passes the complete message in s.request.partial to the receiver, unless it pauses the stream. The
+// rest argument is what follows the message.
+func (s *stream) deliverMessage(rest []byte) *status.Status {
+	buf := s.request.partial.buf
+	flag, content := (*buf)[0], (*buf)[prefixBytes:] // the flag is gRPC's Compressed-Flag
+	switch {
+	case flag > 1:
+		return status.Newf(codes.Internal, "grpc: received unexpected payload format %d", flag)
+	case flag == 1 && s.compressor == nil:
+		return status.New(codes.Internal, "grpc: compressed flag set with identity or empty encoding")
+	case flag == 1:
+		return s.expandMessage(s.conn.srv.claimedSize(s.compressor, content), rest)
 	}
-	return status.Newf(codes.Internal, "grpc: received unexpected payload format %d", flag)
+	s.request.partial = partialMessage{}
+	st := s.receiver.message(content)
+	s.releaseBuffer(buf)
+	s.messageDelivered()
+	return st
 }
 
-// decompress returns the message in a buffer from the pool. It stops at MaxRecvBytes, however
-// much b expands to.
-func (s *Server) decompress(c encoding.Compressor, b []byte) (*[]byte, *status.Status) {
-	r, err := c.Decompress(bytes.NewReader(b))
-	if err != nil {
-		return nil, status.Newf(codes.Internal, "grpc: failed to decompress the message: %v", err)
+// messageDelivered releases the reservation of a stream's message. A Call keeps it until the Call has a response.
+func (s *stream) messageDelivered() {
+	if _, ok := s.receiver.(*Call); ok {
+		return
 	}
-	if closer, ok := r.(io.Closer); ok {
-		defer closer.Close()
-	}
-	limit := s.cfg.MaxRecvBytes
-	var out partialMessage
-	out.add(nil)
-	var chunk [4 << 10]byte
-	long, turns := false, s.longCompressions
-	defer func() {
-		if long {
-			<-turns
-		}
-	}()
-	for {
-		if !long && out.len() > compressBytes { // the buffer is not charged yet, so only a few may be large at once
-			long = true
-			turns <- struct{}{}
-		}
-		n, err := r.Read(chunk[:])
-		out.add(chunk[:n])
-		if out.len() > limit {
-			out.free()
-			return nil, status.Newf(
-				codes.ResourceExhausted,
-				"grpc: received message after decompression larger than max %d",
-				limit,
-			)
-		}
-		if err == io.EOF {
-			return out.buf, nil
-		}
-		if err != nil {
-			out.free()
-			return nil, status.Newf(codes.Internal, "grpc: failed to read decompressed data: %v", err)
-		}
+	s.conn.mu.Lock()
+	defer s.conn.mu.Unlock()
+	paid := s.recv.long.paidBytes()
+	s.releaseLongLocked()
+	if paid > 0 { // an admitted message that waits for its handler is no reason to reset the stream
+		s.setHeldLocked(min(paid, s.recv.unread))
 	}
 }
 

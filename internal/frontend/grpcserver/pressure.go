@@ -175,9 +175,12 @@ func (s *stream) holdLocked(bytes int) bool {
 		return true
 	}
 	p := c.pressureLocked()
-	allowed := 2 * throttledWindowBytes
+	allowed := smallMessageBytes
+	if s.request.paused != nil { // the message and what follows it have a buffer each
+		allowed += smallMessageBytes
+	}
 	if s.recv.keepWindow {
-		allowed += min(s.recv.unread, 2*c.srv.cfg.Limits.StreamWindowBytes)
+		allowed += min(s.recv.unread+s.request.paused.capacity(), 2*c.srv.cfg.Limits.StreamWindowBytes)
 	}
 	if p == memory.None || s.recv.charged <= allowed {
 		return true

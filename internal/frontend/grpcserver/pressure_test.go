@@ -281,13 +281,15 @@ func TestMessageBecomesLongWhenWindowShrinks(t *testing.T) {
 func TestOldWindowStaysValid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		budget := budgetOf(t, 32<<20)
-		blockOverdraft(t, occupy(t, budget, 86))
+		release := blockOverdraft(t, occupy(t, budget, 86))
 		client := raw(t, listen(t, serverOf(t, Config{Memory: budget})))
 		id := client.open(false, "/test.Inline/Unary")
 		message := framed(string(pattern(4*maxFrameBytes - prefixBytes)))
 		for at := 0; at < len(message); at += maxFrameBytes {
 			client.must(client.fr.WriteData(id, at == 3*maxFrameBytes, message[at:at+maxFrameBytes]))
 		}
+		wantNoReset(t, "while the request waits for memory", client.roundTrip())
+		release()
 		client.must(client.fr.WriteWindowUpdate(0, 1<<20))
 		_, end := client.body(id, 1<<20)
 		wantIn(t, end, "grpc-status=0")

@@ -84,7 +84,7 @@ func (c *conn) readLoop() {
 		switch {
 		case err == nil:
 		case timedOut(err):
-			// The read was interrupted because a deferred call may start now, or because the buffers should shrink.
+			// The read was interrupted because a request may continue now, or because the buffers should shrink.
 			if err := c.nc.SetReadDeadline(time.Time{}); err != nil {
 				return
 			}
@@ -113,8 +113,14 @@ func (c *conn) handleRead(n int) {
 	r.woken = 0
 	c.mu.Lock()
 	c.mu.out.batch = true
+	resumable := c.mu.resumable
+	c.mu.resumable = nil
 	c.mu.Unlock()
-	if err := c.handleFrames(); err != nil {
+	err := c.resumeStreams(resumable)
+	if err == nil {
+		err = c.handleFrames()
+	}
+	if err != nil {
 		r.discarding = true
 		r.buffer.start, r.buffer.end = 0, 0
 		c.fail(err)

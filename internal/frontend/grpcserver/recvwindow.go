@@ -25,23 +25,29 @@ type streamRecv struct {
 	length     int          // length of the incomplete message, with its prefix
 	missing    int          // bytes of that message that have not arrived
 	long       *longMessage // nil unless a long message is waiting, arriving, or being served by a Call
-	throttled  bool         // the handler has a backlog, see Stream.Throttle
-	keepWindow bool         // the window stays large while the connection is throttled
+	expansion  expansion
+	throttled  bool // the handler has a backlog, see Stream.Throttle
+	keepWindow bool // the window stays large while the connection is throttled
 }
 
-// longMessage is the memory for a message that does not fit into its stream's window. It is guarded by conn.mu.
+// smallMessageBytes is the size up to which a message never waits for a reservation. A client that obeys a throttled
+// window can make the server hold that much anyway.
+const smallMessageBytes = 2 * throttledWindowBytes
+
+// longMessage is the memory for a message that does not fit into its stream's window, that expands to more than
+// smallMessageBytes, or whose call is too large for the allowance. It is guarded by conn.mu.
 type longMessage struct {
 	stream      *stream // nil once the memory is released, because a Call may be reused after that
 	reservation *memory.Reservation
-	bytes       int // what the reservation holds once the message is admitted
-	admitted    bool
+	bytes       int  // what the reservation holds
+	waiting     bool // the reservation waits for more
 }
 
-func (m *longMessage) isAdmitted() bool { return m != nil && m.admitted }
+func (m *longMessage) isAdmitted() bool { return m != nil && !m.waiting }
 
 // paidBytes returns how much memory the message has.
 func (m *longMessage) paidBytes() int {
-	if !m.isAdmitted() {
+	if m == nil {
 		return 0
 	}
 	return m.bytes
@@ -79,13 +85,14 @@ func (s *stream) consumedLocked(n int) {
 func (s *stream) updateWindowLocked(missing int) {
 	c := s.conn
 	s.recv.missing = missing
+	if s.recv.expansion.paused {
+		s.resumeLocked()
+		return
+	}
 	if s.state.remoteClosed || s.state.closed || s.recv.throttled || !s.admitMessageLocked() {
 		return
 	}
-	whole := c.mu.throttle.window
-	if s.recv.keepWindow {
-		whole = c.srv.cfg.Limits.StreamWindowBytes
-	}
+	whole := s.wholeWindowLocked()
 	want := whole - s.recv.unread
 	if s.recv.unread == 0 {
 		want = max(want, missing)
@@ -98,37 +105,68 @@ func (s *stream) updateWindowLocked(missing int) {
 	}
 }
 
+// wholeWindowLocked returns the window of the stream when nothing waits for its handler.
+func (s *stream) wholeWindowLocked() int {
+	if s.recv.keepWindow {
+		return s.conn.srv.cfg.Limits.StreamWindowBytes
+	}
+	return s.conn.mu.throttle.window
+}
+
 // admitMessageLocked reports whether a stream may get window. For a long message, it first reserves all that
-// the message will need: its buffer, the handler's copy, and the handler of a call.
+// the message will need.
 func (s *stream) admitMessageLocked() bool {
-	c, r := s.conn, &s.recv
+	r := &s.recv
 	switch {
 	case r.missing == 0:
 		return true
 	case r.long != nil:
-		return r.long.admitted
+		return r.long.isAdmitted()
 	case r.missing <= r.window:
 		return false // the window is large enough already
-	case r.keepWindow && r.length <= 2*throttledWindowBytes:
+	case r.keepWindow && r.length <= smallMessageBytes:
 		return true // a lease renewal that was split between frames must not wait for memory
 	}
-	m := &longMessage{stream: s, reservation: c.memory.ReserveArrival()}
-	m.bytes = bufferBytes(r.length) + r.length
+	return s.reserveLongLocked(s.messageCost(r.length))
+}
+
+// messageCost returns the memory for a message of n bytes: its buffer, the handler's copy, and the handler of a call.
+func (s *stream) messageCost(n int) int {
+	cost := bufferBytes(n) + n
 	if s.state.pending {
-		m.bytes += s.handlerFixedCost()
+		cost += s.handlerFixedCost()
 	}
-	r.long = m
+	return cost
+}
+
+// reserveLongLocked reports whether the stream's reservation holds the given number of bytes, after growing it if
+// necessary. If not, the request continues once it does. The reservation must not be waiting already.
+func (s *stream) reserveLongLocked(bytes int) bool {
+	c := s.conn
+	if s.recv.long == nil {
+		s.recv.long = &longMessage{stream: s, reservation: c.memory.ReserveArrival()}
+	}
+	m := s.recv.long
+	if bytes <= m.bytes {
+		return true
+	}
+	m.waiting = true
 	c.mu.throttle.waiting++
-	granted := m.reservation.GrowLater(m.bytes, func() {
+	granted := m.reservation.GrowLater(bytes-m.bytes, func() {
 		c.mu.Lock()
 		defer c.unlockAndNotify()
-		if m.stream != nil {
-			s.admittedLocked()
-			s.updateWindowLocked(s.recv.missing)
+		if m.stream == nil {
+			return
+		}
+		s.admittedLocked(bytes)
+		s.updateWindowLocked(s.recv.missing)
+		if s.state.awaitsMemory {
+			s.deferLocked()
+			c.mu.notify.calls = append(c.mu.notify.calls, c.interruptRead)
 		}
 	})
 	if granted {
-		s.admittedLocked()
+		s.admittedLocked(bytes)
 	}
 	return granted
 }
@@ -142,9 +180,9 @@ func bufferBytes(n int) int {
 	return 1 << bits.Len(uint(n-1))
 }
 
-// admittedLocked records that the stream's long message has its memory.
-func (s *stream) admittedLocked() {
-	s.recv.long.admitted = true
+// admittedLocked records that the stream's long message has the given number of bytes.
+func (s *stream) admittedLocked(bytes int) {
+	s.recv.long.bytes, s.recv.long.waiting = bytes, false
 	s.conn.mu.throttle.waiting--
 	s.setHeldLocked(s.recv.held)
 }
@@ -164,7 +202,7 @@ func (s *stream) releaseLongLocked() {
 	if m == nil {
 		return
 	}
-	if !m.admitted {
+	if m.waiting {
 		s.conn.mu.throttle.waiting--
 	}
 	m.stream, s.recv.long = nil, nil

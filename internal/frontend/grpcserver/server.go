@@ -187,7 +187,7 @@ func (s *Server) remove(c *conn) {
 	if c.account != nil {
 		c.account.Close()
 	}
-	c.memory.Close()
+	c.closeAccount()
 	s.connCount.Add(-1)
 	s.time.remove(c)
 	s.mu.Lock()

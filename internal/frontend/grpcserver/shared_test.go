@@ -92,7 +92,7 @@ func TestSharedIsNotCounted(t *testing.T) {
 	}
 }
 
-// TestDeferredCompressedCalls checks that deferred calls are charged their decompressed size.
+// TestDeferredCompressedCalls checks that deferred calls are charged their expanded size.
 func TestDeferredCompressedCalls(t *testing.T) {
 	const calls, size = 3, 100_000
 	s := serverOf(t, Config{Limits: Limits{MaxInflight: 1}})

@@ -13,6 +13,9 @@ const (
 	// allowanceBytes is the most that a connection may charge for starting calls under pressure. Each call that ends
 	// gives its part back, so a connection always has a few calls running, and its backlog shrinks.
 	allowanceBytes = 64 << 10
+	// smallCallBytes is the most that one call may take from the allowance. A larger call waits for a reservation, or
+	// each of many connections could force a large charge.
+	smallCallBytes = handlerBytes + 2*smallMessageBytes
 	// unreadBytes is how much a connection under pressure may have queued and still start calls, once its calls'
 	// responses are part of the queue. A paused watch alone does not stop the calls next to it.
 	unreadBytes = 256 << 10
@@ -60,10 +63,27 @@ func (c *Call) halfClosed() *status.Status {
 		return nil
 	}
 	open := c.holdLocked(cap(*c.pooled))
-	if open {
-		cn.mu.calls.deferred.push(&c.stream)
+	if !open {
+		return nil
+	}
+	// A large call joins the queue only when it has its memory, so that it does not hold up small ones.
+	cost := c.handlerCost()
+	if cost-c.recv.long.paidBytes() <= smallCallBytes || c.reserveLongLocked(cost) {
+		c.deferLocked()
+	} else {
+		c.state.awaitsMemory = true
+		cn.throttleLocked()
 	}
 	return nil
+}
+
+// deferLocked adds a call to the queue of those that are ready to start.
+func (s *stream) deferLocked() {
+	if m := s.recv.long; m != nil {
+		m.reservation.LimitOverdraft()
+	}
+	s.state.awaitsMemory = false
+	s.conn.mu.calls.deferred.push(s)
 }
 
 // tryStartLocked charges for the handler of a pending stream if the handler may start, and reports whether it may.
@@ -79,7 +99,7 @@ func (s *stream) tryStartLocked() bool {
 	cost := max(0, s.handlerCost()-s.recv.long.paidBytes())
 	if cost > 0 && !c.memory.TryGrow(memory.Requests, cost) {
 		c.throttleLocked()
-		if calls.allowance <= 0 {
+		if calls.allowance <= 0 || cost > smallCallBytes {
 			return false
 		}
 		calls.allowance -= cost

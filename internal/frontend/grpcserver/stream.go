@@ -46,6 +46,7 @@ type streamState struct {
 	remoteClosed bool // "half-closed (remote)": the client sends no more frames
 	closed       bool // the stream has left the table, and nothing more is sent
 	pending      bool // the stream is a unary call or an HTTP request whose handler has not started
+	awaitsMemory bool // the stream is a complete call that is deferred once it has its reservation
 	unread       bool // the stream is a call whose response waits for the client
 	readOnly     bool // see Call.SetReadOnly
 }
@@ -55,6 +56,7 @@ type requestData struct {
 	opened   instant // when its headers arrived
 	received int64   // bytes of DATA, without padding
 	partial  partialMessage
+	paused   *pausedRequest // nil unless the partial message is complete and waits to be expanded
 }
 
 // messageReceiver handles the request of a stream. All methods except the closed method run on the reader
