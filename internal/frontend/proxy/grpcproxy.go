@@ -235,7 +235,7 @@ const sharedWatches = "(shared watches)"
 // buildServer registers the services.
 func (p *grpcProxy) buildServer() error {
 	p.server = grpcserver.New(p.serverConfig())
-	services := registrar{server: p.server, metrics: p.metrics}
+	services := registrar{server: p.server, memory: p.memory, metrics: p.metrics}
 	if p.o.logging {
 		services.logger = &callLogger{p.lg}
 	}
@@ -256,7 +256,7 @@ func (p *grpcProxy) buildServer() error {
 		p.routines.Go(func() { cluster.registered.keepRegistered(p.ctx) })
 	}
 	pb.RegisterKVServer(services, &kvService{
-		kv: p.client.KV, metrics: p.metrics,
+		kv: p.client.KV, direct: pb.NewKVClient(conn), metrics: p.metrics,
 		cache:               newCache(p.cacheBytes, func(n int) { p.metrics.CacheKeys.Set(float64(n)) }),
 		anonymous:           &anonymous{ctx: p.ctx, kv: pb.NewKVClient(conn)},
 		anonymousWithLeader: &anonymous{ctx: clientv3.WithRequireLeader(p.ctx), kv: pb.NewKVClient(conn)},

@@ -15,6 +15,7 @@ import (
 type kvService struct {
 	pb.UnsafeKVServer
 	kv      clientv3.KV
+	direct  pb.KVClient // bypasses the client
 	cache   *cache
 	metrics *metrics
 	// These check whether the cluster would serve a cached request, without and with "require leader".
@@ -89,6 +90,10 @@ func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (
 // Txn invalidates the compared keys, because the client's cached values may be wrong, and the keys
 // that the transaction may have written.
 func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	if callOf(ctx).opaque {
+		defer s.cache.invalidate(nil, []byte{0}) // it may have written any key
+		return s.direct.Txn(forCluster(ctx), r)
+	}
 	op, err := txnOp(r)
 	if err != nil {
 		return nil, err

@@ -19,6 +19,7 @@ import (
 // applies the interceptors.
 type registrar struct {
 	server  *grpcserver.Server
+	memory  *memory.Budget
 	metrics *metrics
 	logger  *callLogger // nil unless calls are logged
 	// undecodedKV is set if nothing in the proxy looks into the responses of the KV service.
@@ -54,7 +55,7 @@ func (r registrar) unary(method string, handle grpc.MethodHandler, impl any) fun
 		account.Add(memory.Requests, forwardBytes)
 		client.Go(func(ctx context.Context) {
 			defer account.Add(memory.Requests, -forwardBytes)
-			c := &call{client: client, method: method, undecoded: undecoded}
+			c := &call{client: client, method: method, undecoded: undecoded, budgetBytes: r.memory.Total()}
 			c.reservation = account.Reserve(memory.Responses)
 			defer c.reservation.Close()
 			ctx = context.WithValue(ctx, callKey{}, c)
@@ -115,7 +116,10 @@ type call struct {
 	method string
 	// If undecoded is set, the member's response becomes the unknown fields of an otherwise empty message. That passes
 	// it through clientv3 and the cache as it is, in a fraction of the memory that decoding it would take.
-	undecoded   bool
+	undecoded bool
+	// If opaque is set, the same is true of the request, which is a transaction; see decodeRequest.
+	opaque      bool
+	budgetBytes int64
 	readOnly    bool // set when the request is decoded
 	reservation *memory.Reservation
 
@@ -168,7 +172,15 @@ func (c *call) decodeRequest(ctx context.Context, b []byte, m any) error {
 	const copies = 4
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.holdLocked(ctx, copies*decodedBytes(b, m)); err != nil {
+	cost := copies * decodedBytes(b, m)
+	// A transaction of many tiny operations can take more than the whole budget once it is decoded. Only the member
+	// knows how many operations it accepts, so such a transaction is forwarded as it is.
+	if txn, ok := m.(*pb.TxnRequest); ok && c.undecoded && int64(cost) > c.budgetBytes {
+		txn.ProtoReflect().SetUnknown(b)
+		c.opaque = true
+		return c.holdLocked(ctx, len(b))
+	}
+	if err := c.holdLocked(ctx, cost); err != nil {
 		return err
 	}
 	if err := decodeOrStatus(b, m); err != nil {

@@ -26,6 +26,7 @@ type bulkMember struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
 	writes atomic.Int64
+	budget *memory.Budget // the proxy's
 }
 
 func valueOf(size int64) *mvccpb.KeyValue {
@@ -41,6 +42,12 @@ func (m *bulkMember) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResp
 func (m *bulkMember) Put(_ context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
 	m.writes.Add(1)
 	return &pb.PutResponse{PrevKv: valueOf(r.Lease)}, nil
+}
+
+// Txn counts the operations as writes, and reports what the proxy's budget holds meanwhile as the revision.
+func (m *bulkMember) Txn(_ context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	m.writes.Add(int64(len(r.Success)))
+	return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: m.budget.Stats().ByPurpose[memory.Responses]}}, nil
 }
 
 // beyondBudget is a size that exceeds the budget of proxyTo.
@@ -66,6 +73,7 @@ func proxyToBulk(t *testing.T) (*bulkMember, *memory.Budget, dialer) {
 	pb.RegisterKVServer(member, m)
 	pb.RegisterWatchServer(member, m)
 	p, proxy := proxyTo(t, member, fakeclock.New(time.Unix(1, 0)))
+	m.budget = p.memory
 	return m, p.memory, proxy
 }
 
@@ -247,5 +255,22 @@ func TestDecodedBytesCountsEmptyMessages(t *testing.T) {
 	}
 	if got, want := decodedBytes(b, new(pb.TxnRequest)), ops*structBytes; got < want {
 		t.Errorf("%d empty operations are estimated at %d bytes, want at least %d", ops, got, want)
+	}
+}
+
+func TestTransactionBeyondBudgetIsNotDecoded(t *testing.T) {
+	const ops = 50_000
+	m, budget, proxy := proxyToBulk(t)
+	kv := pb.NewKVClient(dial(t, proxy))
+	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k")}}}
+	resp, err := kv.Txn(t.Context(), &pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{put}, ops)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := m.writes.Load(); got != ops {
+		t.Errorf("the member got %d operations, want %d", got, ops)
+	}
+	if got, want := resp.Header.Revision, budget.Total()/8; got > want {
+		t.Errorf("the transaction held %d bytes, want at most %d", got, want)
 	}
 }
