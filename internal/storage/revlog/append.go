@@ -19,6 +19,7 @@ type appender struct {
 	// tail holds the records starting at file offset tailOff. A full buffer is replaced rather
 	// than reused, because views and watch events may alias it.
 	tail    []byte
+	shared  *sharedTail // the same buffer, for views
 	tailOff int64
 	limit   int64         // preallocated length of the file
 	last    base.Revision // the last revision in the whole log, not only in this segment
@@ -52,7 +53,7 @@ func (a *appender) start(f *segFile) {
 func (a *appender) end() int64 { return a.tailOff + int64(len(a.tail)) }
 
 func (a *appender) source() source {
-	return source{file: a.file, tab: a.tab, end: a.end(), tail: a.tail, tailOff: a.tailOff}
+	return source{file: a.file, tab: a.tab, end: a.end(), tail: a.shared, tailOff: a.tailOff}
 }
 
 func (a *appender) info(sealed bool) SegmentInfo {
@@ -159,6 +160,8 @@ func (l *Log) newTail(need int64) error {
 	size := max(need, min(int64(l.opts.TailBytes), a.limit-a.end()))
 	a.tailOff = a.end()
 	a.tail = make([]byte, 0, size)
+	a.shared.withdraw()
+	a.shared = share(a.tail)
 	if have := int64(len(a.encrypted)); a.gap > 0 && (have < size || have > max(size, int64(l.opts.TailBytes))) {
 		a.encrypted = make([]byte, size)
 	}
@@ -250,6 +253,7 @@ func (l *Log) rotate() error {
 	l.installLocked(sealed, next)
 	l.mu.Unlock()
 
+	a.shared.withdraw()
 	a.start(next)
 	l.report()
 	l.wake()

@@ -254,7 +254,7 @@ func (l *Log) flushTo(src *source, upTo int64) error {
 	if from >= upTo {
 		return nil
 	}
-	tail := src.tail
+	tail := src.tail.bytes() // not withdrawn, because a part of it is unwritten
 	if sf.key != nil {
 		tail = l.app.encrypted // unwritten data is always in the newest tail
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync/atomic"
 
 	"keelson/internal/base"
 	"keelson/internal/base/vfs"
@@ -25,9 +26,40 @@ type source struct {
 	file    *segFile
 	tab     table
 	end     int64
-	tail    []byte
+	tail    *sharedTail // nil if the source has no tail
 	tailOff int64
 	local   bool // if set, Options.Repair is not used
+}
+
+// sharedTail is the tail buffer as views see it. The appender withdraws the buffer once it has written all of it and
+// moves on, and the views then read those records from the file. Otherwise every view that a stalled client holds
+// could keep a buffer of its own in memory.
+type sharedTail struct{ buffer atomic.Pointer[[]byte] }
+
+// share returns a sharedTail for the whole capacity of b.
+func share(b []byte) *sharedTail {
+	t := new(sharedTail)
+	b = b[:cap(b)]
+	t.buffer.Store(&b)
+	return t
+}
+
+// bytes returns the buffer, or nil if it has been withdrawn or t is nil.
+func (t *sharedTail) bytes() []byte {
+	if t == nil {
+		return nil
+	}
+	if b := t.buffer.Load(); b != nil {
+		return *b
+	}
+	return nil
+}
+
+// withdraw drops the buffer, whose records must all be in the file. It does nothing if t is nil.
+func (t *sharedTail) withdraw() {
+	if t != nil {
+		t.buffer.Store(nil)
+	}
 }
 
 // extent returns the start and end offset of record i.
@@ -39,9 +71,10 @@ func (s *source) extent(i int) (from, to int64) {
 	return from, to
 }
 
-// decrypts returns the buffer size needed to decrypt record i, or 0 if the record is plaintext.
+// decrypts returns the buffer size needed to decrypt record i, or 0 if the record is plaintext. If the tail is
+// withdrawn after the call, the record is decrypted into a new buffer.
 func (s *source) decrypts(i int) int {
-	if s.file.key == nil || int64(s.tab.pos[i].offset) >= s.tailOff {
+	if s.file.key == nil || int64(s.tab.pos[i].offset) >= s.tailOff && s.tail.bytes() != nil {
 		return 0
 	}
 	from, to := s.extent(i)
@@ -91,10 +124,12 @@ const longRecordBytes = 32 << 10
 func (s *source) stored(i int, r *Record, memory []byte) error {
 	from, to := s.extent(i)
 	key := s.file.key
-	switch mp := s.file.mapping.Load(); {
-	case from >= s.tailOff:
-		return s.checked(i, r, openRecord(s.tail[from+overhead(key)-s.tailOff:to-s.tailOff], r))
-	case mp != nil && to <= int64(len(mp.data)):
+	if from >= s.tailOff {
+		if tail := s.tail.bytes(); tail != nil {
+			return s.checked(i, r, openRecord(tail[from+overhead(key)-s.tailOff:to-s.tailOff], r))
+		}
+	}
+	if mp := s.file.mapping.Load(); mp != nil && to <= int64(len(mp.data)) {
 		if to-from >= longRecordBytes && !vfs.Resident(mp.data, (from+to)/2) {
 			vfs.WillNeed(mp.data, from, to)
 		}
