@@ -102,6 +102,7 @@ type Sizes struct {
 	IndexRecords       int64 // minimum number of records for which an index file is written
 	IndexBytes         int64 // bytes of raft log between rewrites of the index file
 	WindowWrites       int64 // admission.Config.Writes
+	BatchBytes         int   // server.Config.BatchBytes
 }
 
 // Member is a running member without listeners.
@@ -323,6 +324,7 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 		ElectionTimeout:  m.cfg.Raft.ElectionTimeout(),
 		QuotaBytes:       quota,
 		MaxRequestBytes:  int(m.cfg.Limits.MaxRequestBytes),
+		BatchBytes:       cmp.Or(m.out.Sizes.BatchBytes, int(m.plan.applyBatch)),
 		PriorityRequests: m.cfg.Gates.Enabled(config.GatePriorityRequest),
 		LeaseCheckpoints: m.cfg.Gates.Enabled(config.GateLeaseCheckpoint),
 		SlowApply:        m.cfg.Warn.Apply,

@@ -26,7 +26,7 @@ type memoryPlan struct {
 
 	// Buffers that are full in normal operation.
 	entryCache int64 // recent raft entries
-	applyBatch int64
+	applyBatch int64 // the entries that are applied together, and again the changes that they make
 	inflight   int64 // entries that are on their way to one follower
 	uploadPart int64 // a part of a backup that is uploaded to S3; 0 without such backups
 

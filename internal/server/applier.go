@@ -41,20 +41,35 @@ func newApplier(s *Server) *Applier {
 	return a
 }
 
-// Apply applies a batch of committed entries. Responses are sent after the new view is published, so that a
-// client can read what it wrote.
+// Apply applies committed entries, usually as one batch. The replica limits their size, but an entry of a few bytes
+// can store a large value again or delete many keys, and the changes stay in memory until they are published. A batch
+// therefore also ends once its changes reach Config.BatchBytes. An entry is never split, because it is one revision.
 func (a *Applier) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState) error {
+	// The batches share one limit on what is read for responses, so that more batches do not build more of them.
+	a.s.cfg.Machine.BeginBatch(a.underPressure)
+	for len(ents) > 0 {
+		n, err := a.applyBatch(ents, conf)
+		if err != nil {
+			a.s.respondFailed()
+			return err
+		}
+		ents = ents[n:]
+	}
+	return nil
+}
+
+// applyBatch applies the first n entries, where n is at least 1. Responses are sent after the new view is published,
+// so that a client can read what it wrote.
+func (a *Applier) applyBatch(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState) (n int, err error) {
 	s := a.s
 	start := s.cfg.Clock.Now()
 	from := start
 	var ops state.Operations
 	compacted := int64(mvcc.NeverCompacted)
-	s.cfg.Machine.BeginBatch(a.underPressure)
-	for _, e := range ents {
+	for i, e := range ents {
 		res, err := s.cfg.Machine.Apply(e, s.waiters.has)
 		if err != nil {
-			s.respondFailed()
-			return err
+			return 0, err
 		}
 		at := span{from, s.cfg.Clock.Now()}
 		from = at.to
@@ -71,11 +86,14 @@ func (a *Applier) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfStat
 			s.compactor.Begin()
 		}
 		if err := a.follow(e, &res); err != nil {
-			s.respondFailed()
-			return err
+			return 0, err
 		}
 		size := s.prepare(&res, at)
 		s.slow.EntryApplied(e, &res, at.took(), size)
+		if s.cfg.BatchBytes > 0 && s.kv.UnpublishedBytes() >= s.cfg.BatchBytes {
+			ents = ents[:i+1]
+			break
+		}
 	}
 	// As in etcd, a write is counted before any client can see it.
 	s.cfg.Metrics.Operation(ops.Puts, ops.Deletes, ops.Txns, ops.Ranges, ops.PutBytes)
@@ -95,7 +113,7 @@ func (a *Applier) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfStat
 	s.respondDeferred()
 	s.slow.BatchApplied(s.cfg.Clock.Now().Sub(start), len(ents))
 	s.checkpoints.BatchApplied()
-	return nil
+	return len(ents), nil
 }
 
 // follow tells the server's components what an entry has changed.

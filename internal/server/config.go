@@ -91,6 +91,8 @@ type Config struct {
 	Checkpointing   checkpointer.Policy
 	SlowApply       time.Duration
 	HideKeys        bool // omit keys from log lines about requests
+	// BatchBytes is the size of the unpublished changes at which a batch ends; see Applier.Apply. Zero means no limit.
+	BatchBytes int
 	// Guard recovers panics of work that only observes the member. It may be nil.
 	Guard *lifecycle.Guard
 	// PriorityRequests keeps accepting lease revocations up to a higher apply lag than other requests.

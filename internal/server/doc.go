@@ -5,7 +5,7 @@
 //
 // A method puts the received bytes of the request into a raft entry, stores a waiter with the
 // request ID, and passes the proposal to the replica (write.go). When the entry is committed, the
-// replica calls Applier.Apply (applier.go). The machine applies the whole batch, a new view is published,
+// replica calls Applier.Apply (applier.go). The machine applies a batch of entries, a new view is published,
 // the watch hub gets the events, and the waiters get their encoded responses (applied.go).
 //
 // Only one goroutine at a time calls Apply: the apply goroutine, or the log goroutine if the batch

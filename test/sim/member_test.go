@@ -27,6 +27,7 @@ import (
 
 // smallSizes holds sizes so small that a few hundred writes require new segments and checkpoints.
 var smallSizes = app.Sizes{
+	BatchBytes:         512,
 	WALSegmentBytes:    16 << 10,
 	RevlogSegmentBytes: 8 << 10,
 	RevlogTailBytes:    1 << 10,

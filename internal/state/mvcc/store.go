@@ -74,6 +74,7 @@ type Store struct {
 	compactRev int64        // last accepted compaction
 	finished   int64        // last compaction whose physical part is finished
 	pending    []base.Event // events since the last Publish, in revision order; used by reader.payload
+	held       int          // see UnpublishedBytes
 	dirty      bool         // the next Publish needs a new view
 	digest     uint64       // see Digest
 	tx         Tx           // reused for every transaction
@@ -122,19 +123,24 @@ func (s *Store) Publish() base.Batch {
 	b := base.Batch{Revision: s.rev, Events: s.pending}
 	// The caller owns the events now. The next batch will probably have the same size; growing
 	// a slice would copy the events several times.
-	s.pending = nil
+	s.pending, s.held = nil, 0
 	if n := len(b.Events); n > 0 {
 		s.pending = make([]base.Event, 0, min(n, maxEventsAhead))
 	}
 	return b
 }
 
+// UnpublishedBytes estimates the memory that the changes since the last Publish hold. Only the applier may call it.
+func (s *Store) UnpublishedBytes() int { return s.held }
+
+// eventBytes is the size of an Event without the bytes that it refers to.
+const eventBytes = 96
+
 // Renew makes the next Publish install a new view even if nothing has changed. On an idle
 // member this releases the files that revlog's Reclaim has replaced.
 func (s *Store) Renew() { s.dirty = true }
 
-// maxEventsAhead limits the memory allocated for the next batch (96 bytes per event) after one
-// huge transaction.
+// maxEventsAhead limits the memory allocated for the next batch after one huge transaction.
 const maxEventsAhead = 1024
 
 // installView publishes a view of the current state.

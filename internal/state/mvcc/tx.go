@@ -173,6 +173,7 @@ func (tx *Tx) record(m *revlog.Meta) error {
 		Delete: m.Tombstone, Rev: m.Rev, Prev: shownPrev(m, s.tree.Peek(), s.compactRev),
 		Key: keyOf(stored), KV: stored,
 	})
+	s.held += eventBytes + len(stored)
 	s.dirty = true
 	s.digest += digestOf(m, s.buf)
 	tx.subs++
