@@ -46,8 +46,9 @@ func firstKey(kind wire.Kind, body []byte) []byte {
 }
 
 // setTicket gives a write its admission ticket, unless the write is never queued. The body argument is a slice of
-// the write's proposal.
-func (s *Server) setTicket(w *waiter, body []byte) {
+// the write's proposal. The stored bytes that the write reads count like bytes of its entry, because they take as long
+// to apply.
+func (s *Server) setTicket(w *waiter, body []byte, reads int) {
 	if !s.Queues.Queues(w.from) {
 		return
 	}
@@ -60,7 +61,7 @@ func (s *Server) setTicket(w *waiter, body []byte) {
 	default:
 		return
 	}
-	w.ticket.Request, w.ticket.Lane, w.ticket.Bytes = w, lane, len(w.prop.Data)
+	w.ticket.Request, w.ticket.Lane, w.ticket.Bytes = w, lane, len(w.prop.Data)+reads
 	w.ticket.NoExpiry = w.kind == wire.KindLeaseGrant // kube-apiserver does not retry it
 }
 

@@ -201,7 +201,7 @@ func TestLanesOfWrites(t *testing.T) {
 		body, err := proto.Marshal(c.request)
 		must(t, err)
 		w := &waiter{kind: c.kind, from: admission.Origin{Peer: peerAt(1)}}
-		f.setTicket(w, body)
+		f.setTicket(w, body, 0)
 		if !w.hasTicket() || w.ticket.Lane != c.lane || w.ticket.NoExpiry != (c.kind == wire.KindLeaseGrant) {
 			t.Errorf("%v: got lane %v and NoExpiry %v, want lane %v and NoExpiry only for a lease grant",
 				c.request, w.ticket.Lane, w.ticket.NoExpiry, c.lane)

@@ -33,6 +33,9 @@ func (s *Server) checkWork(c *caller.Call, r *wire.TxnRequest) error {
 
 // PutReads estimates how many stored bytes a put reads and writes again because it has ignore_value set.
 func (s *Server) PutReads(r *wire.PutRequest) int {
+	if !r.IgnoreValue {
+		return 0
+	}
 	v := s.kv.View()
 	defer v.Release()
 	return state.PutReads(v, r, s.largest.get())

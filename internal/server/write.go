@@ -27,7 +27,8 @@ import (
 
 // Put stores a key-value pair.
 func (s *Server) Put(c *caller.Call, r *wire.PutRequest) (caller.Response, error) {
-	return s.write(c, wire.KindPut, r.Raw)
+	out, err := s.propose(c, proposal{kind: wire.KindPut, body: r.Raw, reads: s.PutReads(r)})
+	return out.resp, err
 }
 
 // DeleteRange deletes the keys in a range.
@@ -38,7 +39,8 @@ func (s *Server) DeleteRange(c *caller.Call, r *wire.DeleteRangeRequest) (caller
 	return s.write(c, wire.KindDeleteRange, r.Raw)
 }
 
-// Txn executes a transaction, through the raft log if it may write and on a view otherwise.
+// Txn executes a transaction, through the raft log if it may write and on a view otherwise. It may remove the
+// compares and operations from r.
 func (s *Server) Txn(c *caller.Call, r *wire.TxnRequest) (caller.Response, error) {
 	if state.IsReadOnly(r) {
 		return s.Reads.Txn(c, r)
@@ -53,7 +55,13 @@ func (s *Server) Txn(c *caller.Call, r *wire.TxnRequest) (caller.Response, error
 	if err != nil {
 		return caller.Response{}, err
 	}
-	return s.write(c, wire.KindTxn, r.Raw)
+	p := proposal{kind: wire.KindTxn, body: r.Raw, reads: s.TxnReads(r)}
+	if wire.IsLongTxn(r.Raw) {
+		// The transaction is decoded again when it is applied, and the caller has reserved memory for only one copy.
+		*r = wire.TxnRequest{Raw: r.Raw}
+	}
+	out, err := s.propose(c, p)
+	return out.resp, err
 }
 
 // LeaseGrant creates a lease.
@@ -96,6 +104,8 @@ type proposal struct {
 	body []byte // the encoded request, which is copied
 	// If term is not 0, the request is proposed only while this member is the leader in that term.
 	term base.Term
+	// reads is how many bytes of stored values the request is expected to compare or to store again.
+	reads int
 }
 
 // propose proposes a request. If the call may block, propose waits until the request is applied. Otherwise it leaves
@@ -158,7 +168,7 @@ func (s *Server) enqueue(c *caller.Call, p proposal, start time.Time) (*waiter, 
 		w.to = c.Completion
 		w.to.Keep(kept)
 	}
-	s.setTicket(w, kept)
+	s.setTicket(w, kept, p.reads)
 	s.waiters.put(w)
 	s.cfg.Metrics.ProposalPending(1)
 	err = s.queue(w)
@@ -328,7 +338,7 @@ func (s *Server) ProposeAsLeader(
 	if term != 0 { // the member decides, not a user
 		ctx = caller.AsRoot(ctx)
 	}
-	out, err := s.propose(caller.Blocking(ctx), proposal{kind, body, term})
+	out, err := s.propose(caller.Blocking(ctx), proposal{kind: kind, body: body, term: term})
 	out.resp.Release()
 	return out.res, err
 }
