@@ -114,7 +114,7 @@ func proxyToFake(t *testing.T) (*fakeMember, *grpc.ClientConn) {
 }
 
 // proxyTo starts a member and the smallest possible proxy in front of it, and returns that proxy and its dialer. The
-// budget and the timers of replays run on the given clock.
+// budget runs on the given clock.
 func proxyTo(t *testing.T, member server, budgetClock clock.Clock) (*grpcProxy, dialer) {
 	t.Helper()
 	p := &grpcProxy{
@@ -128,7 +128,6 @@ func proxyTo(t *testing.T, member server, budgetClock clock.Clock) (*grpcProxy, 
 	if err := p.connect(); err != nil {
 		t.Fatal(err)
 	}
-	p.upstream.clock = budgetClock
 	t.Cleanup(func() { _ = p.client.Close() })
 	if err := p.buildServer(); err != nil {
 		t.Fatal(err)

@@ -348,6 +348,7 @@ func (f *feeds) openReplay(w *watcher, now *pb.ResponseHeader) error {
 			w.deliverLocked(b)
 			f.catchUpLocked(w)
 		}
+		w.stream.queue.drop(b.header) // in case the watcher had no use for the batch
 	}
 	end := func(r *clientv3.WatchResponse) {
 		if w.replay == p {

@@ -58,15 +58,16 @@ type streamQueue struct {
 	paused  []*watcher
 	bytes   int           // what the waiting responses and the response being sent keep in memory
 	gate    chan struct{} // see replayGate
-	arrival *arrival      // may be nil
 	closed  bool
+	// arrivals is keyed by the address of the response's header, which clientv3 preserves. It has at most one entry
+	// for each gRPC stream of replays.
+	arrivals map[*pb.ResponseHeader]arrival
 }
 
-// arrival is a large response of a replay that is on its way through clientv3, which is recognized by its header.
+// arrival is a large response of a replay that is on its way through clientv3.
 type arrival struct {
-	header *pb.ResponseHeader
-	memory *memory.Reservation
-	queued chan struct{} // closed when the queue has taken over the memory
+	memory  *memory.Reservation
+	settled chan struct{} // closed when the response has been queued or dropped
 }
 
 func newStreamQueue(account *memory.Account) *streamQueue {
@@ -136,32 +137,36 @@ func (q *streamQueue) holdLocked(r *queuedResponse) {
 		return
 	}
 	q.bytes += r.batch.bytes
-	if a := q.arrival; a != nil && a.header == r.batch.header {
-		r.holder, r.prepaid, q.arrival = prepaidHolder, a.memory, nil
-		close(a.queued)
+	if a, ok := q.arrivals[r.batch.header]; ok {
+		r.holder, r.prepaid = prepaidHolder, a.memory
+		delete(q.arrivals, r.batch.header)
+		close(a.settled)
 		return
 	}
 	r.holder = int32(r.batch.hold(q))
 }
 
-// expect announces a large response of a replay, whose memory the queue takes over if the response is added.
-// The caller must call the returned function when it no longer expects that.
-func (q *streamQueue) expect(header *pb.ResponseHeader, r *memory.Reservation) (queued <-chan struct{}, done func()) {
-	a := &arrival{header: header, memory: r, queued: make(chan struct{})}
+// expect takes over the memory of a large response of a replay. The queue keeps that memory until the response has
+// been added and sent, or until drop is called. The returned channel is closed when the response is added or dropped.
+func (q *streamQueue) expect(header *pb.ResponseHeader, r *memory.Reservation) (settled <-chan struct{}) {
+	a := arrival{memory: r, settled: make(chan struct{})}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.arrival = a
-	return a.queued, func() {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		if q.arrival == a {
-			q.arrival = nil
-		}
-		select {
-		case <-a.queued:
-		default:
-			r.Close()
-		}
+	if q.arrivals == nil {
+		q.arrivals = map[*pb.ResponseHeader]arrival{}
+	}
+	q.arrivals[header] = a
+	return a.settled
+}
+
+// drop releases the memory of the response with the given header, if that response is still expected.
+func (q *streamQueue) drop(header *pb.ResponseHeader) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if a, ok := q.arrivals[header]; ok {
+		a.memory.Close()
+		delete(q.arrivals, header)
+		close(a.settled)
 	}
 }
 

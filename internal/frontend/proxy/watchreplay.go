@@ -139,27 +139,64 @@ var errReplayStalled = status.Error(codes.Unavailable, "the stream was closed wh
 
 // pacedStream is a gRPC stream of replays that receives only while its client keeps up. clientv3
 // reads eagerly and buffers without a limit, so back-pressure has to be applied underneath it.
+//
+// The memory of a large response may be an overdraft, which must last until the client has read the response. The
+// stream therefore leaves that memory with the client's queue (streamQueue.expect), and receives nothing more until
+// the response has been queued or dropped. clientv3 drops a response only if its watch has ended, and then it either
+// sends a cancel request for that watch or ends the stream. So one of these events always comes, however late.
 type pacedStream struct {
 	*chargedStream
 	ctx    context.Context // clientv3's context, which outlives the stream
 	reader *watchStream
 
-	// These are the results of streamQueue.expect if the last response was large, and nil otherwise.
-	queued <-chan struct{}
-	forget func()
+	// settled is the result of streamQueue.expect for the last large response, or nil if there was none. Only the
+	// caller of RecvMsg uses it.
+	settled <-chan struct{}
+
+	watchesMu sync.Mutex
+	// watches has an entry for each open watch, by the member's ID. The value is the header of the watch's last large
+	// response, or nil if there was none. The map is nil once the stream has ended.
+	watches map[int64]*pb.ResponseHeader
 }
 
 func newPacedStream(ctx context.Context, s *chargedStream, reader *watchStream) *pacedStream {
+	paced := &pacedStream{chargedStream: s, ctx: ctx, reader: reader, watches: map[int64]*pb.ResponseHeader{}}
 	// clientv3 does not always close a stream after its last watch, so end it when the client's stream ends.
 	stop := context.AfterFunc(reader.ctx, s.cancel)
-	context.AfterFunc(s.ctx, func() { stop() })
-	return &pacedStream{chargedStream: s, ctx: ctx, reader: reader}
+	context.AfterFunc(s.ctx, func() {
+		stop()
+		paced.endWatches()
+	})
+	return paced
 }
 
-// RecvMsg waits for the client and then receives a response. It passes the memory of a large response on to the
-// client's queue, because that memory may be an overdraft, which must last until the client has read the response.
+// SendMsg sends a request. If the request cancels a watch, SendMsg drops the response that the watch has under way.
+func (s *pacedStream) SendMsg(m any) error {
+	r, _ := m.(*pb.WatchRequest)
+	if cancel := r.GetCancelRequest(); cancel != nil {
+		s.watchesMu.Lock()
+		s.reader.queue.drop(s.watches[cancel.WatchId])
+		delete(s.watches, cancel.WatchId)
+		s.watchesMu.Unlock()
+	}
+	return s.chargedStream.SendMsg(m)
+}
+
+// endWatches drops the response that is under way when the stream ends.
+func (s *pacedStream) endWatches() {
+	s.watchesMu.Lock()
+	defer s.watchesMu.Unlock()
+	for _, header := range s.watches {
+		s.reader.queue.drop(header)
+	}
+	s.watches = nil
+}
+
+// RecvMsg waits for the last large response to be queued or dropped, then for the client, and then for a response.
 func (s *pacedStream) RecvMsg(m any) error {
-	s.awaitQueued()
+	if s.settled != nil {
+		<-s.settled
+	}
 	if err := s.awaitReader(); err != nil {
 		s.cancel()
 		return err
@@ -167,36 +204,31 @@ func (s *pacedStream) RecvMsg(m any) error {
 	if err := s.chargedStream.RecvMsg(m); err != nil {
 		return err
 	}
-	if r, ok := m.(*pb.WatchResponse); ok && s.wasLarge {
-		queued, done := s.reader.queue.expect(r.Header, s.swap(nil))
-		// clientv3 does not call RecvMsg again after its last watch has ended.
-		stop := context.AfterFunc(s.chargedStream.ctx, done)
-		s.queued = queued
-		s.forget = func() {
-			stop()
-			done()
-		}
+	if r, ok := m.(*pb.WatchResponse); ok {
+		s.received(r)
 	}
 	return nil
 }
 
-// handoverTime is how long a response may take to pass through clientv3, which silently drops the responses of
-// canceled watches. A response that takes longer is charged anew when it is queued.
-const handoverTime = 100 * time.Millisecond
-
-// awaitQueued waits until the last response has reached the client's queue, if that response was large.
-func (s *pacedStream) awaitQueued() {
-	if s.queued == nil {
-		return
+// received keeps track of the open watches, and passes the memory of a large response on to the client's queue.
+func (s *pacedStream) received(r *pb.WatchResponse) {
+	s.watchesMu.Lock()
+	defer s.watchesMu.Unlock()
+	_, open := s.watches[r.WatchId]
+	switch {
+	case r.Canceled:
+		delete(s.watches, r.WatchId)
+	case r.Created && s.watches != nil:
+		s.watches[r.WatchId] = nil
+	case !open: // nobody will read the response
+		s.swap(nil).Close()
+	case s.wasLarge:
+		if r.Header == nil { // clientv3 would add a header that the queue does not recognize
+			r.Header = &pb.ResponseHeader{}
+		}
+		s.watches[r.WatchId] = r.Header
+		s.settled = s.reader.queue.expect(r.Header, s.swap(nil))
 	}
-	dropped := s.upstream.clock.NewTimer(handoverTime)
-	defer dropped.Stop()
-	select {
-	case <-s.queued:
-	case <-dropped.C():
-	}
-	s.forget()
-	s.queued, s.forget = nil, nil
 }
 
 // awaitReader waits until the client's queue is short. If that takes too long, it closes the stream, so
