@@ -279,6 +279,8 @@ func (p *grpcProxy) serverConfig() grpcserver.Config {
 		MaxRecvBytes: max(minRequestLimit, p.o.maxSendBytes), MaxConcurrentStreams: p.o.maxStreams,
 		KeepAliveMinTime:  max(p.o.keepAliveMin, 0),
 		KeepAliveInterval: max(p.o.keepAliveInterval, 0), KeepAliveTimeout: max(p.o.keepAliveTimeout, 0),
+		// Without this, the budget would take all connections for silent ones, and evict the oldest first.
+		Identify: func(r grpcserver.Requester) (string, bool) { return memory.Host(r.Peer().Addr), true },
 		ConnInfo: func(c net.Conn) credentials.AuthInfo {
 			_, info, _ := httpserver.GRPCCredentials().ServerHandshake(c) // the Front has done the handshake
 			return info
