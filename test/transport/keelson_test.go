@@ -26,6 +26,8 @@ func serveKeelson(c serverConfig, plain, secure net.Listener) running {
 		Clock: clock.Real{}, Logger: zap.NewNop(), Memory: budget,
 		MaxRecvBytes: maxRecvBytes, MaxConcurrentStreams: c.Streams,
 		KeepAliveMinTime: keepAliveMinTime, KeepAliveInterval: every, KeepAliveTimeout: timeout,
+		// As in a member, a connection that has made a call is evicted after those that have not.
+		Identify: func(r grpcserver.Requester) (string, bool) { return memory.Host(r.Peer().Addr), true },
 		ConnInfo: func(c net.Conn) credentials.AuthInfo {
 			info, _ := authInfo(c)
 			return info
