@@ -296,6 +296,7 @@ func TestRecordsAreFoundWhereverTheyLive(t *testing.T) {
 
 func TestReclaimKeepsWhatIsLive(t *testing.T) {
 	onEachFS(t, func(t *testing.T, opts Options) {
+		opts.Inline = true // a background housekeeper could still be deleting a file when Retain returns
 		m := newModel(t, mustCreate(t, opts), 2)
 		m.write(300, 200)
 		before := m.log.Publish()
