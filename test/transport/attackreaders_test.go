@@ -115,7 +115,9 @@ func windowAttacks() []attack {
 					if w.flush() != nil {
 						a.wasCut("cut")
 					}
-					w.Close()
+					// If all 400 connections were open in a slow server, they would exceed its budget, and it might
+					// evict the other client between two calls.
+					w.hangUp()
 				}
 			})
 			a.hold()

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"encoding/binary"
+	"io"
 	"net"
 	"slices"
 	"time"
@@ -58,6 +59,14 @@ func (w *wire) flush() error {
 	_, err := w.Conn.Write(w.out.Bytes())
 	w.out.Reset()
 	return err
+}
+
+// hangUp closes a connection without TLS, and waits until the server has closed its side as well.
+func (w *wire) hangUp() {
+	defer w.Close()
+	w.Conn.(*net.TCPConn).CloseWrite()
+	w.SetReadDeadline(deadline())
+	io.Copy(io.Discard, w.Conn)
 }
 
 // stallLimit is how long an attacker waits for a server that does not read.
