@@ -37,6 +37,7 @@ type Account struct {
 	client    *client           // nil after Close
 	excess    int64             // the part of paid beyond the fixed cost and guaranteedBytes
 	waiters   [stages]list.List // of *waiter, in the order in which they are served
+	polling   int               // see CountWaiting
 	resets    int               // how often stalled streams were reset
 	evictedAt time.Time
 	disowned  bool
@@ -45,6 +46,15 @@ type Account struct {
 // blockBytes is the least that an account takes from the budget at a time. An account keeps at least
 // one block in reserve.
 const blockBytes = 16 << 10
+
+// Resident returns the charge for n bytes that are allocated once and then stay, such as the buffers of a connection
+// or the stack of an idle stream. The budget is only half of the free memory, because the garbage collector needs as
+// much again for memory that is turned over. Memory that stays needs no such headroom, so it costs half.
+func Resident(n int) int { return n / 2 }
+
+// unpaidBytes is how much an account may use beyond what it has paid. Its spare block is part of the cost of
+// a connection, and is charged as resident memory.
+var unpaidBytes = int64(blockBytes - Resident(blockBytes))
 
 // Open returns an account for a new connection from the given host, and charges it the connection's fixed cost.
 // The owner may be nil if the memory cannot be taken back. The caller must close the account.
@@ -193,7 +203,7 @@ func (a *Account) Add(p Purpose, n int) {
 	}
 	a.byPurpose[p].Add(int64(n))
 	used, paid := a.used.Add(int64(n)), a.paid.Load()
-	if used <= paid && paid <= used+used/4+2*blockBytes {
+	if used <= paid+unpaidBytes && paid+unpaidBytes <= used+used/4+2*blockBytes {
 		return
 	}
 	a.budget.mu.Lock()
@@ -207,7 +217,7 @@ func (a *Account) TryGrow(p Purpose, n int) bool {
 		return true
 	}
 	b := a.budget
-	if !b.tight.Load() && a.used.Load()+int64(n) <= a.paid.Load() {
+	if !b.tight.Load() && a.used.Load()+int64(n) <= a.paid.Load()+unpaidBytes {
 		a.Add(p, n)
 		return true
 	}
@@ -218,6 +228,24 @@ func (a *Account) TryGrow(p Purpose, n int) bool {
 		return false
 	}
 	a.addLocked(p, int64(n))
+	return true
+}
+
+// TryAddWatcher is like TryGrow, for a new watcher. A watcher gets no turn to overdraw the budget, and the idle
+// connections of others can keep the budget nearly full for good. So a client that is within its share may use all
+// of the budget for watchers, and eviction frees memory.
+func (a *Account) TryAddWatcher(n int) bool {
+	paid := a.TryGrow(Watches, n)
+	if paid {
+		return true
+	}
+	b := a.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.mu.used+int64(n) > b.total.Load() || !a.isClientWithinShareLocked(int64(n)) {
+		return false
+	}
+	a.addLocked(Watches, int64(n))
 	return true
 }
 
@@ -252,6 +280,28 @@ func (a *Account) IsWithinShare(n int) bool {
 	return a.client == nil || a.isWithinShareLocked(int64(n))
 }
 
+// IsClientWithinShare is like IsWithinShare for all connections of the account's client together. A client with
+// many small connections can be beyond its share although each of them is within its own.
+func (a *Account) IsClientWithinShare(n int) bool {
+	if a == nil {
+		return true
+	}
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	return a.isClientWithinShareLocked(int64(n))
+}
+
+// CountWaiting counts the start (1) or end (-1) of a wait in which the caller polls TryAddWatcher. It affects only reports.
+func (a *Account) CountWaiting(change int) {
+	if a == nil {
+		return
+	}
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	a.polling += change
+	a.budget.mu.counts.Waits += int64(max(change, 0))
+}
+
 func (a *Account) addLocked(p Purpose, n int64) {
 	a.byPurpose[p].Add(n)
 	a.used.Add(n)
@@ -263,7 +313,7 @@ func (a *Account) addLocked(p Purpose, n int64) {
 func (a *Account) settleLocked() {
 	if a.client != nil {
 		used := a.used.Load()
-		a.payLocked(used + used/16 + blockBytes)
+		a.payLocked(used + used/16 + blockBytes - unpaidBytes)
 	}
 }
 

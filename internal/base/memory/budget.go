@@ -188,7 +188,7 @@ func (b *Budget) Stats() Stats {
 	for name, c := range b.mu.clients {
 		for a := range c.accounts {
 			s.ByClient[name] += a.Held()
-			s.Waiting += a.waitingLocked()
+			s.Waiting += a.waitingLocked() + a.polling
 			for p := range purposes {
 				s.ByPurpose[p] += a.byPurpose[p].Load()
 			}

@@ -22,6 +22,9 @@
 //	 95%   the largest connections of the largest clients are closed
 //	100%   Full, and new connections wait
 //
+// New watchers of a client that is within its share as a whole do not wait below 100%. Fixed costs that stay for
+// long are charged at half their size; see Resident.
+//
 // A connection can always have a few small requests in progress. While users are required, all connections without
 // one form a single client, which reaches Wait and Full at a small part of the budget. Memory is taken back from
 // the host that holds the most of it.

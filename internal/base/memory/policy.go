@@ -96,8 +96,17 @@ func (a *Account) isWithinShareLocked(n int64) bool {
 	if c.name == Anonymous {
 		return false
 	}
-	share := percent(b.total.Load(), waitPercent) / int64(len(b.mu.clients))
+	share := b.shareLocked()
 	return c.paid+n <= share || work <= share/int64(len(c.accounts))
+}
+
+func (a *Account) isClientWithinShareLocked(n int64) bool {
+	return a.client == nil || a.isWithinShareLocked(n) && a.client.paid+n <= a.budget.shareLocked()
+}
+
+// shareLocked returns an equal part of what clients may use freely. There must be at least one client.
+func (b *Budget) shareLocked() int64 {
+	return percent(b.total.Load(), waitPercent) / int64(len(b.mu.clients))
 }
 
 // denials records which accounts were denied memory since Run last checked. It is enough to know whether there
@@ -362,17 +371,20 @@ func (b *Budget) evict() (victims []holder) {
 	total := b.total.Load()
 	if b.mu.used > percent(total, evictPercent) {
 		// The memory of connections that are being closed counts as free, or each check would close more of them.
-		var wanted int64
-		if staying := b.mu.used - b.mu.evicting; staying > percent(total, evictPercent) {
-			wanted = staying - percent(total, highPercent)
-		}
+		enough := b.mu.used-b.mu.evicting <= percent(total, evictPercent)
 		for _, h := range b.holdersLocked(func(*Account) bool { return true }) {
 			a := h.account
 			if a.evictedAt.IsZero() {
-				if wanted <= 0 {
+				// Large connections are closed until the pressure eases. Small ones are closed only as far as necessary,
+				// so that a surge of new connections displaces its own members and not the established ones.
+				target := percent(total, highPercent)
+				if h.rank <= guaranteedBytes {
+					target = percent(total, evictPercent)
+				}
+				enough = enough || b.mu.used-b.mu.evicting <= target
+				if enough {
 					continue
 				}
-				wanted -= a.paid.Load()
 				b.mu.evicting += a.paid.Load()
 				b.mu.counts.Evictions++
 			} else if now.Sub(a.evictedAt) < highPatience { // it is finishing its writes

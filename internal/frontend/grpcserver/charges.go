@@ -72,12 +72,12 @@ func (c *conn) closeAccountIfDoneLocked() {
 	}
 }
 
-// fixedCost returns the memory of an idle connection.
+// fixedCost returns the charge for an idle connection.
 func (c *conn) fixedCost() int {
 	if c.tls != nil {
-		return connBytes + tlsBytes
+		return memory.Resident(connBytes + tlsBytes)
 	}
-	return connBytes
+	return memory.Resident(connBytes)
 }
 
 // identify moves the memory account to the client's identity if the headers prove one. It runs before the request

@@ -59,9 +59,9 @@ func (r *registeredStream) start() {
 	ss := &serverStream{s: &r.stream, srv: c.srv, in: r}
 	ss.ctx = grpc.NewContextWithServerTransportStream(r.stream.context(), transportStream{&r.stream})
 	c.reader.woken++
-	c.memory.Add(memory.Requests, handlerBytes)
+	c.memory.Add(memory.Requests, memory.Resident(handlerBytes))
 	c.srv.spawn(func() {
-		defer c.memory.Add(memory.Requests, -handlerBytes)
+		defer c.memory.Add(memory.Requests, -memory.Resident(handlerBytes))
 		st := statusOf(ss.run(r.headers.target.registered))
 		c.mu.Lock()
 		r.endResponseLocked(st)

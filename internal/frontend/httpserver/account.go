@@ -70,7 +70,7 @@ func (f *Front) openAccount(nc net.Conn) (net.Conn, *accounted) {
 	c.socket.clock = c.clock
 	c.mu.inHeaders = true
 	c.mu.Lock() // the budget may call Evict at once
-	c.account = f.cfg.Memory.Open(memory.Host(nc.RemoteAddr()), acceptedBytes, c)
+	c.account = f.cfg.Memory.Open(memory.Host(nc.RemoteAddr()), memory.Resident(acceptedBytes), c)
 	c.mu.Unlock()
 	if l := limitedBelow(nc); l != nil {
 		l.closeThrough(c)
@@ -100,10 +100,10 @@ func (c *accounted) handToGRPC() {
 
 // handToHTTP charges what net/http needs for the connection. The known argument is c with all its wrappers.
 func (c *accounted) handToHTTP(known net.Conn) {
-	c.account.Add(memory.Connections, httpBytes)
+	c.account.Add(memory.Connections, memory.Resident(httpBytes-acceptedBytes)) // the first goroutine ends
 	if _, ok := known.(*tls.Conn); ok {
 		// The connection keeps the buffer of its handshake, and the client's certificates.
-		c.account.Add(memory.Connections, 2*c.endHeaders(true))
+		c.account.Add(memory.Connections, memory.Resident(2*c.endHeaders(true)))
 	}
 }
 

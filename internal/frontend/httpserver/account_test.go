@@ -72,14 +72,15 @@ func TestConnectionIsCharged(t *testing.T) {
 			}
 		}
 		c := dial()
-		check("before the first byte", acceptedBytes, acceptedBytes)
+		accepted, idle := int64(memory.Resident(acceptedBytes)), int64(memory.Resident(httpBytes))
+		check("before the first byte", accepted, accepted)
 		fmt.Fprint(c, "GET / HTTP/1.1\r\nHost: x\r\n"+strings.Repeat("abc:\n", 10000))
 		check("during 10,000 header lines", 10000*headerLineBytes, 11000*headerLineBytes)
 		fmt.Fprint(c, "\r\n")
 		if _, err := http.ReadResponse(bufio.NewReader(c), nil); err != nil {
 			t.Fatal(err)
 		}
-		check("after the response", acceptedBytes+httpBytes, acceptedBytes+httpBytes)
+		check("after the response", idle, idle)
 		c.Close()
 		check("after the connection", 0, 0)
 		fmt.Fprint(dial(), preface)

@@ -49,7 +49,7 @@ var errNoH2 = errors.New("credentials: cannot check peer: missing selected ALPN 
 func (f *Front) secure(c net.Conn) (net.Conn, *queue) {
 	s := f.cfg.Secure
 	if charged := accountedBelow(c); charged != nil {
-		charged.account.Add(memory.Connections, tlsBytes)
+		charged.account.Add(memory.Connections, memory.Resident(tlsBytes))
 	}
 	raw := &offering{Conn: c}
 	conn := tls.Server(raw, f.handshake)

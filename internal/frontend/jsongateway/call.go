@@ -34,8 +34,9 @@ type call struct {
 	broken  bool // a message was cut short, so nothing else may be written
 }
 
-// streamBytes is the cost of an open stream or a waiting call, with its goroutines.
-const streamBytes = 24 << 10
+// streamBytes is the cost of an open stream or a waiting call, beyond the goroutine that serves the HTTP request.
+// Buffers for conversion are taken from a pool for each response, so an idle stream has none.
+const streamBytes = 12 << 10
 
 // grpcContentType is the only header of a gRPC response. If the call fails at once, it is a trailer instead.
 var grpcContentType = metadata.Pairs("content-type", "application/grpc")
@@ -55,8 +56,8 @@ func (g *Gateway) serve(t *route, w http.ResponseWriter, r *http.Request) {
 	c.in.ctx, c.in.held = c.ctx, newArrival(ctx)
 	if t.kind != unary {
 		account := memory.FromContext(ctx)
-		account.Add(memory.Requests, streamBytes)
-		defer account.Add(memory.Requests, -streamBytes)
+		account.Add(memory.Requests, memory.Resident(streamBytes))
+		defer account.Add(memory.Requests, -memory.Resident(streamBytes))
 	}
 	if t.kind == bidiStream {
 		c.serveBidi()
@@ -240,6 +241,9 @@ func (c *call) serveBidi() {
 // forwardAll passes the client's requests to a stream. As in etcd, invalid JSON ends only the requests.
 func (c *call) forwardAll(stream caller.Stream) {
 	defer c.in.close()
+	account := memory.FromContext(c.ctx)
+	account.Add(memory.Requests, memory.Resident(caller.GoroutineBytes))
+	defer account.Add(memory.Requests, -memory.Resident(caller.GoroutineBytes))
 	for {
 		request, err := c.in.next()
 		if err != nil {

@@ -38,8 +38,8 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	account := memory.FromContext(r.Context())
-	account.Add(memory.Requests, socketBytes)
-	defer account.Add(memory.Requests, -socketBytes)
+	account.Add(memory.Requests, memory.Resident(socketBytes))
+	defer account.Add(memory.Requests, -memory.Resident(socketBytes))
 	conn.SetReadLimit(int64(g.objectLimit))
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()

@@ -87,8 +87,8 @@ func (r registrar) intercept(
 }
 
 // readerBytes is the approximate cost of the goroutines and buffers that the proxy adds to a stream on which the client
-// sends many requests.
-const readerBytes = 20 << 10
+// sends many requests, beyond what the server charges for the stream's handler.
+const readerBytes = 4 << 10
 
 func (r registrar) stream(method string, d grpc.StreamDesc) grpc.StreamHandler {
 	info := &grpc.StreamServerInfo{FullMethod: method, IsClientStream: d.ClientStreams, IsServerStream: d.ServerStreams}
@@ -100,7 +100,7 @@ func (r registrar) stream(method string, d grpc.StreamDesc) grpc.StreamHandler {
 		s := &clientStream{ServerStream: ss, reservation: memory.Reserve(ss.Context(), memory.Requests)}
 		defer s.reservation.Close()
 		if d.ClientStreams {
-			s.reservation.Add(readerBytes)
+			s.reservation.Add(memory.Resident(readerBytes))
 		}
 		return r.metrics.stream(impl, s, info, handle)
 	}

@@ -190,9 +190,9 @@ func (u *upstream) stream(
 	s := &chargedStream{upstream: u, account: account}
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	s.ctx, s.sizes = u.sizes.open(s.ctx)
-	account.Add(memory.Requests, upstreamStreamBytes)
+	account.Add(memory.Requests, memory.Resident(upstreamStreamBytes))
 	context.AfterFunc(s.ctx, func() {
-		account.Add(memory.Requests, -upstreamStreamBytes)
+		account.Add(memory.Requests, -memory.Resident(upstreamStreamBytes))
 		s.sizes.close(false)
 		s.swap(nil).Close()
 	})

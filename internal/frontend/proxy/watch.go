@@ -174,10 +174,18 @@ var errNoWatchMemory = status.Error(codes.ResourceExhausted,
 
 // reserve waits until it can charge n bytes, and reports whether it did.
 func (s *watchStream) reserve(n int) bool {
-	for waited := time.Duration(0); !s.queue.account.TryGrow(memory.Watches, n); waited += memoryInterval {
+	account := s.queue.account
+	paid := account.TryAddWatcher(n)
+	if paid {
+		return true
+	}
+	account.CountWaiting(1)
+	defer account.CountWaiting(-1)
+	for waited := time.Duration(0); !paid; waited += memoryInterval {
 		if waited >= memory.WatcherPatience || !sleep(s.ctx, s.clock, memoryInterval) {
 			return false
 		}
+		paid = account.TryAddWatcher(n)
 	}
 	return true
 }

@@ -26,11 +26,11 @@ type feedKey struct {
 	needsLeader       bool
 }
 
-// watcherBytes returns the approximate cost of a watcher with this key.
-func (k feedKey) watcherBytes() int { return 4*structBytes + len(k.key) + len(k.end) }
+// watcherBytes returns the charge for a watcher with this key.
+func (k feedKey) watcherBytes() int { return memory.Resident(4*structBytes) + len(k.key) + len(k.end) }
 
-// watchBytes returns the approximate cost of a feed or a replay with this key, which is mostly goroutines.
-func (k feedKey) watchBytes() int { return 12<<10 + 3*(len(k.key)+len(k.end)) }
+// watchBytes returns the charge for a feed or a replay with this key, which is mostly goroutines.
+func (k feedKey) watchBytes() int { return memory.Resident(12<<10) + 3*(len(k.key)+len(k.end)) }
 
 func (k feedKey) options(start int64) []clientv3.OpOption {
 	opts := []clientv3.OpOption{

@@ -171,9 +171,9 @@ func (f *watchCall) serveLocked(r watchRequest) bool {
 // createLocked adds a watcher if the client has permission. It returns false if the request has to wait for memory.
 func (f *watchCall) createLocked(r *watch.CreateRequest) bool {
 	size := r.Bytes()
-	paid := f.memory.TryGrow(memory.Watches, size)
+	paid := f.memory.TryAddWatcher(size)
 	if !paid {
-		if !f.backlog.overdue || f.memory.IsWithinShare(size) {
+		if !f.backlog.overdue || f.memory.IsClientWithinShare(size) {
 			return false
 		}
 		f.createOrReject(f.call, *r, reasonNoMemory)

@@ -57,6 +57,7 @@ type watchBacklog struct {
 	blocked      bool
 	blockedSince time.Time
 	overdue      bool // memory.WatcherPatience has passed since blockedSince
+	counted      bool // the budget's reports include the wait
 }
 
 func (b *watchBacklog) isLong() bool {
@@ -102,6 +103,17 @@ func (f *watchCall) throttleLocked(on bool) {
 	}
 }
 
+// countWaitLocked tells the budget whether the stream is waiting for memory.
+func (f *watchCall) countWaitLocked(waiting bool) {
+	switch {
+	case waiting && !f.backlog.counted:
+		f.memory.CountWaiting(1)
+	case !waiting && f.backlog.counted:
+		f.memory.CountWaiting(-1)
+	}
+	f.backlog.counted = waiting
+}
+
 // catchUpRequests processes the waiting requests as far as possible. The pump calls it after taking responses from
 // the stream.
 func (f *watchCall) catchUpRequests() {
@@ -129,6 +141,7 @@ func (f *watchCall) catchUpLocked() {
 		b.requests[0] = watchRequest{}
 		b.requests = b.requests[1:]
 	}
+	f.countWaitLocked(b.blocked)
 	if len(b.requests) == 0 {
 		f.throttleLocked(false)
 		*b = watchBacklog{retrying: b.retrying}
@@ -181,5 +194,6 @@ func (f *watchCall) overtakeLocked() {
 // dropBacklogLocked releases the requests of a stream that has ended.
 func (f *watchCall) dropBacklogLocked() {
 	f.memory.Add(memory.Watches, -f.backlog.bytes)
+	f.countWaitLocked(false)
 	f.backlog = watchBacklog{}
 }

@@ -104,27 +104,18 @@ func TestCreatesBeforeReading(t *testing.T) {
 	})
 }
 
-// TestCreateWaitsForOthers checks that a client within its share is never rejected, however long others hold
-// the memory.
-func TestCreateWaitsForOthers(t *testing.T) {
+// TestCreateDoesNotWaitForOthers checks that a client within its share gets a watcher while others hold most of
+// the memory, which idle connections can do for good.
+func TestCreateDoesNotWaitForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := serveWithBudget(t, &fakeMember{}, 32<<20)
 		stream := m.open(t, t.Context())
 		ask(t, stream, createOfSize(1))
 		recv(t, stream)
-		release := m.hog(86)
+		m.hog(90)
 		ask(t, stream, createOfSize(15_000))
-		for range 3 {
-			ask(t, stream, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{
-				ProgressRequest: &pb.WatchProgressRequest{},
-			}})
-			if got := m.recvTicking(t, stream, memory.WatcherPatience); got.Created || got.WatchId != -1 {
-				t.Fatalf("while memory is short: got %v, want a progress response", got)
-			}
-		}
-		release()
 		if got := m.recvTicking(t, stream, time.Second); !got.Created || got.Canceled {
-			t.Errorf("after memory was freed: got %v, want a created watcher", got)
+			t.Errorf("got %v, want a created watcher", got)
 		}
 	})
 }
@@ -147,7 +138,18 @@ func TestOwnWatchersFillShare(t *testing.T) {
 		if got := m.recvTicking(t, stream, time.Second); !got.Canceled || got.CancelReason != reasonNoMemory {
 			t.Fatalf("got %v, want a rejection for lack of memory", got)
 		}
-		ask(t, stream, createOfSize(100_000), cancelWatch(0))
+		if s := m.budget.Stats(); s.Waiting != 0 || s.Waits == 0 {
+			t.Errorf("after the rejection: %d waiting and %d waits, want none and some", s.Waiting, s.Waits)
+		}
+		progress := &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}
+		ask(t, stream, createOfSize(100_000), &pb.WatchRequest{RequestUnion: progress})
+		if got := m.recvTicking(t, stream, 10*time.Millisecond); got.Created || got.WatchId != -1 {
+			t.Fatalf("got %v, want a progress response to overtake the create request", got)
+		}
+		if waiting := m.budget.Stats().Waiting; waiting != 1 {
+			t.Errorf("while a create request waits: %d waiting, want 1", waiting)
+		}
+		ask(t, stream, cancelWatch(0))
 		if got := m.recvTicking(t, stream, 10*time.Millisecond); got.Created || !got.Canceled || got.WatchId != 0 {
 			t.Fatalf("got %v, want the cancellation of watcher 0 to overtake the create request", got)
 		}

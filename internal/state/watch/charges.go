@@ -42,7 +42,7 @@ const (
 )
 
 // Bytes returns how much memory the requested watcher is charged for.
-func (r *CreateRequest) Bytes() int { return watcherBytes + len(r.Key) + len(r.End) }
+func (r *CreateRequest) Bytes() int { return memory.Resident(watcherBytes) + len(r.Key) + len(r.End) }
 
 func (r *Response) controlBytes() int { return controlBytes + len(r.CancelReason) }
 

@@ -116,6 +116,7 @@ func TestSmallClientsSplitLargeEvent(t *testing.T) {
 				for range many {
 					h.watch(h.account("fleet", nil), CreateRequest{KeyRange: single("k")})
 				}
+				defer h.hub.cfg.Memory.Open("fleet", 4*mib, nil).Close() // takes the client beyond its share
 				if h.accounts[0].Fits(mib) {
 					t.Fatal("one connection can pay for the event, so the test checks nothing")
 				}
@@ -419,8 +420,8 @@ func TestFixedCosts(t *testing.T) {
 		runtime.GC()
 		runtime.ReadMemStats(&after)
 		used, charged := int64(after.HeapAlloc-before.HeapAlloc)/many, a.Held()/many
-		if charged < used || charged > 2*used {
-			t.Errorf("%s: each uses %d bytes and is charged %d, want between that and twice as much",
+		if least := int64(memory.Resident(int(used))); charged < least || charged > 2*used {
+			t.Errorf("%s: each uses %d bytes and is charged %d, want between half and twice as much",
 				name, used, charged)
 		}
 		h.Close()

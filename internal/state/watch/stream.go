@@ -238,7 +238,7 @@ func (s *Stream) appendLocked(list []*watcher, w *watcher) []*watcher {
 // removeLocked forgets the id of a canceled watcher.
 func (s *Stream) removeLocked(id int64) {
 	s.watchers.remove(id)
-	s.charge(-watcherBytes)
+	s.charge(-memory.Resident(watcherBytes))
 }
 
 func (r *CreateRequest) interest() (i interest) {
