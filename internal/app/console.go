@@ -66,6 +66,11 @@ func (n *Node) consoleConns() int {
 	return min(256, max(1, clientConns()/8))
 }
 
+// consoleHeaderBytes limits the headers of a request to the console, to the same size as with HTTP/2. A request that
+// waits for memory cannot see that its client has gone, because the end of the connection comes after the unread
+// headers. The limit keeps the work for such a request small.
+const consoleHeaderBytes = 64 << 10
+
 // serveConsole starts serving browsers. The member must be ready, because only then does it know whether users
 // exist.
 func (n *Node) serveConsole() error {
@@ -75,11 +80,12 @@ func (n *Node) serveConsole() error {
 	conns := httpserver.NewConns(n.consoleConns).EvictIdle(n.out.Clock)
 	for _, b := range n.consoles {
 		front := httpserver.FrontConfig{
-			HTTP:        n.console.handler,
-			IdleTimeout: consoleIdle,
-			Memory:      n.member.Memory,
-			Clock:       n.out.Clock,
-			Logger:      n.out.Logger,
+			HTTP:           n.console.handler,
+			IdleTimeout:    consoleIdle,
+			MaxHeaderBytes: consoleHeaderBytes,
+			Memory:         n.member.Memory,
+			Clock:          n.out.Clock,
+			Logger:         n.out.Logger,
 		}
 		if b.secure {
 			front.Secure = &httpserver.Secure{

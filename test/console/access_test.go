@@ -268,3 +268,23 @@ func TestHistory(t *testing.T) {
 		}
 	}
 }
+
+// TestLongHeaders checks that the console accepts large cookies, but stops reading headers far beyond that size.
+func TestLongHeaders(t *testing.T) {
+	v := newVisitor(t, startCluster(t, plan{})[0].console)
+	for size, want := range map[int]int{32 << 10: http.StatusOK, 80 << 10: http.StatusRequestHeaderFieldsTooLarge} {
+		r := must(http.NewRequest(http.MethodGet, v.origin, nil))(t)
+		r.Header.Set("Cookie", "other="+strings.Repeat("c", size))
+		eventually(t, func(context.Context) error {
+			response, err := v.client.Do(r)
+			if err != nil {
+				return err
+			}
+			defer response.Body.Close()
+			if response.StatusCode != want {
+				return fmt.Errorf("a cookie of %d bytes got status %d, want %d", size, response.StatusCode, want)
+			}
+			return nil
+		})
+	}
+}

@@ -47,6 +47,9 @@ type FrontConfig struct {
 	Secure           *Secure
 	HandshakeTimeout time.Duration // 0 means DefaultHandshakeTimeout
 	HeaderTimeout    time.Duration // 0 means DefaultHeaderTimeout
+	// MaxHeaderBytes limits the headers of an HTTP/1.1 request. Longer ones get status 431. Zero means net/http's
+	// default of 1 MiB, as in etcd.
+	MaxHeaderBytes int
 	// MaxConcurrentStreams limits the requests on one HTTP/2 connection of the HTTP server. Zero means
 	// net/http's default.
 	MaxConcurrentStreams int
@@ -136,6 +139,7 @@ func (f *Front) start() {
 		f.http = &http.Server{
 			Handler:           countRequests(chargeRequests(f.cfg.HTTP)),
 			ReadHeaderTimeout: f.cfg.HeaderTimeout,
+			MaxHeaderBytes:    f.cfg.MaxHeaderBytes,
 			IdleTimeout:       f.cfg.IdleTimeout,
 			ConnContext:       f.connContext,
 			ConnState:         followState,
