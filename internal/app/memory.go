@@ -111,12 +111,13 @@ func (m *Member) newBudget() *memory.Budget {
 	})
 }
 
-// stateBytes estimates the memory that grows with the stored data: the index, the leases and the tokens.
+// stateBytes estimates the memory that grows with the stored data: the index, the leases, the users and
+// roles, and the tokens.
 func (m *Member) stateBytes() int64 {
 	v := m.r.machine.KV.View()
 	defer v.Release()
 	return v.IndexBytes() + m.Server.Log().Stats().MemoryBytes() + m.r.machine.Leases.MemoryBytes() +
-		m.tokens.MemoryBytes()
+		m.r.machine.Auth.MemoryBytes() + m.tokens.MemoryBytes()
 }
 
 // resizeBudget gives clients what the state leaves of the limit, and reports a problem if that is too little.
@@ -128,8 +129,9 @@ func (m *Member) resizeBudget() {
 	text := ""
 	if !fits {
 		text = fmt.Sprintf(
-			"the index and the leases leave clients too little of the memory limit of %s, so this member may exceed it; "+
-				"raise the limit, or delete keys and compact the history", humanize.IBytes(uint64(m.plan.limit)))
+			"the index, the leases and the users and roles leave clients too little of the memory limit of %s, "+
+				"so this member may exceed it; raise the limit, or delete keys and compact the history",
+			humanize.IBytes(uint64(m.plan.limit)))
 	}
 	changed := m.Server.Health.SetProblem(base.ProblemMemoryLow, text)
 	if changed && !fits {

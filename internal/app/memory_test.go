@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
@@ -16,6 +17,7 @@ import (
 	"keelson/internal/base/clock"
 	"keelson/internal/base/memlimit"
 	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/base/wire"
 	"keelson/internal/config"
 	"keelson/internal/telemetry/observability"
 )
@@ -48,7 +50,7 @@ func TestMemoryPlan(t *testing.T) {
 	}
 }
 
-// TestBudgetFollowsTheIndex checks that a growing index shrinks the clients' budget down to its minimum, at which
+// TestBudgetFollowsTheIndex checks that keys and roles shrink the clients' budget down to its minimum, at which
 // the member warns once.
 func TestBudgetFollowsTheIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -76,6 +78,12 @@ func TestBudgetFollowsTheIndex(t *testing.T) {
 		if total > empty-keyBytes || total <= memlimit.MinClientBytes || problem != "" {
 			t.Errorf("with two large keys: budget %d and problem %q, want a little less than %d and no problem",
 				total, problem, empty)
+		}
+		role := &pb.AuthRoleAddRequest{Name: strings.Repeat("r", keyBytes/8)}
+		_, _, err = m.Server.Users.AuthRequest(t.Context(), wire.KindAuthRoleAdd, role)
+		must(t, err)
+		if got, _ := grow(0, 0); got > total-keyBytes/4 {
+			t.Errorf("with a long role name: budget %d, want at most %d", got, total-keyBytes/4)
 		}
 		total, problem = grow(2, 16)
 		warnings := logs.FilterMessageSnippet("memory limit").Len()

@@ -46,16 +46,20 @@ const (
 
 // AppendEntry appends an entry to a section.
 func AppendEntry(dst []byte, e Entry) ([]byte, error) {
-	i := slices.Index(Buckets(), e.Bucket)
-	if i < 0 {
+	if !slices.Contains(Buckets(), e.Bucket) {
 		return nil, fmt.Errorf("%q is not an auth bucket", e.Bucket)
 	}
-	dst = append(dst, byte(i))
+	return appendEntry(dst, e), nil
+}
+
+// appendEntry is like AppendEntry, for an entry whose bucket is known to be valid.
+func appendEntry(dst []byte, e Entry) []byte {
+	dst = append(dst, byte(slices.Index(Buckets(), e.Bucket)))
 	for _, part := range [][]byte{e.Key, e.Value} {
 		dst = binary.AppendUvarint(dst, uint64(len(part)))
 		dst = append(dst, part...)
 	}
-	return dst, nil
+	return dst
 }
 
 var errSection = errors.New("auth section is malformed")
@@ -76,35 +80,45 @@ func Entries(section []byte) (entries []Entry, err error) {
 	return entries, nil
 }
 
-// AppendTo appends the checkpoint section of the store.
+// AppendTo appends the checkpoint section of the store. The store can be large, so dst grows only once, and only
+// one entry at a time is encoded outside of it.
 func (s *Store) AppendTo(dst []byte) ([]byte, error) {
 	v := s.View()
-	var entries []Entry
+	dst = slices.Grow(dst, v.maxSectionBytes())
 	if v.enabled { // etcd has no such entry until authentication is first enabled
-		entries = append(entries, Entry{bucketState, []byte(keyEnabled), []byte{1}})
+		dst = appendEntry(dst, Entry{bucketState, []byte(keyEnabled), []byte{1}})
 	}
-	entries = append(entries, Entry{bucketState, []byte(keyRevision), binary.BigEndian.AppendUint64(nil, v.revision)})
+	dst = appendEntry(dst, Entry{bucketState, []byte(keyRevision), binary.BigEndian.AppendUint64(nil, v.revision)})
+	var value []byte
+	var err error
 	for _, name := range v.Users() {
-		b, err := marshalUser(v.users[name].User)
-		if err != nil {
+		u := v.users[name].User
+		if value, err = marshalUser(u); err != nil {
 			return nil, err
 		}
-		entries = append(entries, Entry{bucketUsers, []byte(name), b})
+		dst = appendEntry(dst, Entry{bucketUsers, u.Name, value})
 	}
 	for _, name := range v.Roles() {
-		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(v.roles[name])
-		if err != nil {
+		r := v.roles[name]
+		if value, err = (proto.MarshalOptions{Deterministic: true}).MarshalAppend(value[:0], r); err != nil {
 			return nil, err
 		}
-		entries = append(entries, Entry{bucketRoles, []byte(name), b})
-	}
-	for _, e := range entries {
-		var err error
-		if dst, err = AppendEntry(dst, e); err != nil {
-			return nil, err
-		}
+		dst = appendEntry(dst, Entry{bucketRoles, r.Name, value})
 	}
 	return dst, nil
+}
+
+// maxSectionBytes returns an upper bound on the length of the checkpoint section.
+func (v *View) maxSectionBytes() int {
+	const framing = 1 + 2*binary.MaxVarintLen32 // the bucket and two lengths
+	size := 2*framing + len(keyEnabled) + 1 + len(keyRevision) + 8
+	for name, u := range v.users {
+		size += framing + len(name) + proto.Size(u.User)
+	}
+	for name, r := range v.roles {
+		size += framing + len(name) + proto.Size(r)
+	}
+	return size
 }
 
 // marshalUser encodes a user. It writes the roles by hand because etcd 3.5 and 3.6 accept names

@@ -17,7 +17,10 @@ import (
 
 // Store is the replicated store. Only the applier may change it. View may be called from any
 // goroutine. A method that returns an error has changed nothing.
-type Store struct{ view atomic.Pointer[View] }
+type Store struct {
+	view     atomic.Pointer[View]
+	measured atomic.Pointer[measurement] // nil until MemoryBytes is called
+}
 
 // NewStore returns an empty store, at revision 1 as in etcd.
 func NewStore() *Store {

@@ -153,7 +153,7 @@ func newServerMetrics(f families) ServerMetrics {
 			),
 			"memory_low": f.gauge(
 				"keelson_server_memory_low",
-				"1 while the index and the leases leave clients too little of the memory limit, else 0.",
+				"1 while the index, leases, users and roles leave clients too little of the memory limit, else 0.",
 			),
 			"certificate_ends": f.gauge(
 				"keelson_server_certificate_ends",

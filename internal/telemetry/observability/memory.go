@@ -13,7 +13,7 @@ func MemoryCollector(limitBytes int64, b *memory.Budget, stateBytes func() int64
 		return prometheus.NewDesc(name, help, labels, nil)
 	}
 	limit := desc("keelson_memory_limit_bytes", "Memory limit of this process.")
-	state := desc("keelson_memory_state_bytes", "Estimated memory of the index, the leases and the tokens.")
+	state := desc("keelson_memory_state_bytes", "Estimated memory of the index, leases, users, roles and tokens.")
 	budget := desc("keelson_memory_budget_bytes", "Memory that all clients together may hold.")
 	held := desc("keelson_memory_held_bytes", "Memory that clients hold.", "purpose")
 	waiting := desc("keelson_memory_waiting_requests", "Number of requests waiting for memory.")
