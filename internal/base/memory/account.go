@@ -231,9 +231,9 @@ func (a *Account) TryGrow(p Purpose, n int) bool {
 	return true
 }
 
-// TryAddWatcher is like TryGrow, for a new watcher. A watcher gets no turn to overdraw the budget, and the idle
-// connections of others can keep the budget nearly full for good. So a client that is within its share may use all
-// of the budget for watchers, and eviction frees memory.
+// TryAddWatcher is like TryGrow, for a new watcher. A watcher gets no turn to overdraw the budget, and idle
+// connections can keep the budget nearly full for good. So watchers go on for a while where other requests wait.
+// A client that is within its share may use all of the budget for them, and eviction frees memory.
 func (a *Account) TryAddWatcher(n int) bool {
 	paid := a.TryGrow(Watches, n)
 	if paid {
@@ -242,7 +242,7 @@ func (a *Account) TryAddWatcher(n int) bool {
 	b := a.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.mu.used+int64(n) > b.total.Load() || !a.isClientWithinShareLocked(int64(n)) {
+	if b.mu.used+int64(n) > percent(b.total.Load(), a.watcherPercentLocked(int64(n))) {
 		return false
 	}
 	a.addLocked(Watches, int64(n))

@@ -173,6 +173,7 @@ type Stats struct {
 	Total     int64
 	ByPurpose [purposes]int64  // indexed by Purpose
 	ByClient  map[string]int64 // by the name that was given to Open or Identify
+	Spare     int64            // what accounts have taken from the budget in advance; it counts toward the thresholds
 	Waiting   int              // requests that are waiting for memory
 	Counts
 }
@@ -188,6 +189,7 @@ func (b *Budget) Stats() Stats {
 	for name, c := range b.mu.clients {
 		for a := range c.accounts {
 			s.ByClient[name] += a.Held()
+			s.Spare += max(0, a.paid.Load()-a.used.Load())
 			s.Waiting += a.waitingLocked() + a.polling
 			for p := range purposes {
 				s.ByPurpose[p] += a.byPurpose[p].Load()

@@ -104,6 +104,20 @@ func (a *Account) isClientWithinShareLocked(n int64) bool {
 	return a.client == nil || a.isWithinShareLocked(n) && a.client.paid+n <= a.budget.shareLocked()
 }
 
+// watcherPercentLocked returns how full the budget may be after the account has added a watcher of n bytes under
+// pressure. The results stay clear of the next threshold, so that watchers alone get no stream refused or evicted.
+func (a *Account) watcherPercentLocked(n int64) int64 {
+	switch {
+	case a.isClientWithinShareLocked(n):
+		return 100
+	case a.client.name == Anonymous:
+		return 0
+	case a.isWithinShareLocked(n):
+		return (highPercent + evictPercent) / 2
+	}
+	return (waitPercent + fullPercent) / 2
+}
+
 // shareLocked returns an equal part of what clients may use freely. There must be at least one client.
 func (b *Budget) shareLocked() int64 {
 	return percent(b.total.Load(), waitPercent) / int64(len(b.mu.clients))

@@ -31,7 +31,8 @@ type Call struct {
 	refs        int  // reference count: one each for the handler, the response, and pending notifications
 	contextUsed bool // the context of a registered handler refers to the Call, so it is not pooled
 	responded   bool
-	size        int // request size plus any bytes added by Charge, while the call is in flight
+	parked      bool // see Park
+	size        int  // request size plus any bytes added by Charge, while the call is in flight
 	onAbandon   func(err error)
 	next        *Call // in notifications.freeCalls
 
@@ -71,8 +72,8 @@ func (c *Call) Attached() any { return c.attached }
 func (c *Call) Attach(v any) { c.attached = v }
 
 // Charge adds bytes to the call's size for as long as the call is in flight. It is for calls that cost
-// much more than the length of their request. A call that may wait indefinitely can pass that length, negated,
-// so that it does not defer other calls. Charge may be called only in the handler, before anything else can respond.
+// much more than the length of their request. It may be called only in the handler, before anything else
+// can respond.
 func (c *Call) Charge(bytes int) {
 	cn := c.conn
 	cn.mu.Lock()
@@ -163,6 +164,9 @@ func (c *Call) respondLocked(st *status.Status) {
 	cn := c.conn
 	c.responded = true
 	cn.mu.calls.inflight--
+	if c.parked {
+		cn.mu.calls.parked--
+	}
 	cn.addInflightLocked(-c.size)
 	c.handlerEndedLocked()
 	cn.closeAccountIfDoneLocked()

@@ -36,8 +36,8 @@
 //	others need the memory   streams that have stalled are reset, and started writes only after a minute
 //	the budget is used up    GOAWAY; started writes get ten seconds, and all other streams are reset
 //
-// REFUSED_STREAM is sent only for calls that have not started or are read-only, because clients repeat them. Calls that
-// block, as for a lock, can fill an account. Further calls on that connection then wait until one of them ends.
+// REFUSED_STREAM is sent only for calls that have not started or are read-only, because clients repeat them. A call
+// that waits for another call, as for a lock, must say so with Park, or enough of them could stop their connection.
 //
 // Work has limits of its own (limits.go). By default, calls are deferred while their connection has 16 MiB of requests
 // in flight, or all connections together have 64 MiB.

@@ -96,8 +96,8 @@ func (c *conn) checkThrottleLocked(now instant) {
 	}
 	// Calls that are still running may be waiting for one that is deferred, as Lock waits for Unlock. But a connection
 	// that must wait although it is within its share has little space left above it, and gets only its ration.
-	mayGrow := p == memory.Wait && (calls.inflight*callBytes < c.srv.ration() || !c.memory.IsWithinShare(0))
-	if p == memory.None || mayGrow || calls.inflight == 0 {
+	mayGrow := p == memory.Wait && (calls.running()*callBytes < c.srv.ration() || !c.memory.IsWithinShare(0))
+	if p == memory.None || mayGrow || calls.running() == 0 {
 		c.renewAllowanceLocked()
 	}
 	c.announceLocked()
@@ -120,7 +120,7 @@ func (c *conn) announceLocked() {
 		pending := c.srv.pendingLimit()
 		window, streams = min(window, throttledWindowBytes), open-c.mu.calls.pending+pending
 		// Small increases are left out, because each one wakes all the calls that wait in a grpc-go client.
-		if streams > t.streams && (streams < t.streams+pending/2 || c.memory.Pressure() == memory.Full) {
+		if streams > t.streams && (streams < t.streams+pending/2 || !c.mayOpenMoreLocked()) {
 			streams = t.streams
 		}
 	}
@@ -141,6 +141,13 @@ func (c *conn) announceLocked() {
 		}
 	}
 	c.wakeLocked()
+}
+
+// mayOpenMoreLocked reports whether the limit on streams may rise although the connection is throttled. A full account
+// gets more streams only if all its calls are parked, because then nothing but a new call can free their memory.
+func (c *conn) mayOpenMoreLocked() bool {
+	calls := &c.mu.calls
+	return calls.parked > 0 && calls.running() == 0 || c.memory.Pressure() != memory.Full
 }
 
 // extendStreamLimitLocked raises the announced limit on streams before the client reaches it.

@@ -157,11 +157,18 @@ func echoOnce(t *testing.T, cs grpc.ClientStream, text string) {
 
 // Calls that wait for a lock fill the connection's share. The call that releases the lock must still start.
 func TestBlockedCallsDoNotStopTheReleasingCall(t *testing.T) {
+	t.Run("the account must wait", func(t *testing.T) { blockAndRelease(t, 65, memory.Wait) })
+	t.Run("the account is full", func(t *testing.T) { blockAndRelease(t, 78, memory.Full) })
+}
+
+// blockAndRelease fills the given percentage of the budget with parked calls, and then makes the call that ends them.
+func blockAndRelease(t *testing.T, percent int, want memory.Pressure) {
 	synctest.Test(t, func(t *testing.T) {
 		const total = 8 << 20
 		s := serverOf(t, Config{Memory: budgetOf(t, total)})
 		released := make(chan struct{})
 		s.HandleUnary("/test.Inline/Lock", func(c *Call) {
+			c.Park()
 			c.Go(func(ctx context.Context) {
 				select {
 				case <-released:
@@ -171,8 +178,8 @@ func TestBlockedCallsDoNotStopTheReleasingCall(t *testing.T) {
 			})
 		})
 		s.HandleUnary("/test.Inline/Unlock", func(c *Call) {
-			if c.Memory().Pressure() == memory.None {
-				t.Error("the blocked calls caused no pressure, want them to")
+			if got := c.Memory().Pressure(); got != want {
+				t.Errorf("the blocked calls caused pressure %d, want %d", got, want)
 			}
 			close(released)
 			c.Reply(nil)
@@ -184,10 +191,10 @@ func TestBlockedCallsDoNotStopTheReleasingCall(t *testing.T) {
 				t.Errorf("%s: got %v, want no error", method, err)
 			}
 		}
-		for range total * 65 / 100 / (callBytes + streamBytes + 512) {
+		for range total * percent / 100 / (memory.Resident(callBytes) + streamBytes + 512) {
 			calls.Go(func() { call("/test.Inline/Lock") })
 		}
-		pass(10 * time.Second)
+		pass(20 * time.Second)
 		call("/test.Inline/Unlock")
 		calls.Wait()
 	})

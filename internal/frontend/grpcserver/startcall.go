@@ -1,6 +1,9 @@
 package grpcserver
 
 import (
+	"context"
+
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -30,10 +33,45 @@ type callCounts struct {
 	deferred streamList // the pending streams that are ready to start
 	asleep   bool       // the reader has to be interrupted when the first deferred stream may start
 	inflight int        // calls that were passed to a handler and have no response yet
+	parked   int        // those of them that wait for other calls; see Call.Park
 	unread   int        // calls whose response waits for the client
 	bytes    int        // total request size of those calls
 	// allowance is what is left of maxAllowance. Both matter only while the connection is throttled.
 	allowance, maxAllowance int
+}
+
+// running returns how many calls are in flight that will end whether or not further calls start.
+func (c *callCounts) running() int { return c.inflight - c.parked }
+
+// Park says that the call now waits for another call, as Lock waits for Unlock. That call may arrive on the same
+// connection, so parked calls never keep it from starting. If they use up the budget, the connection is evicted rather
+// than stuck. Park may be called more than once, but not after the call has a response.
+func (c *Call) Park() {
+	cn := c.conn
+	cn.mu.Lock()
+	defer cn.unlockAndNotify()
+	if c.parked {
+		return
+	}
+	c.parked = true
+	cn.mu.calls.parked++
+	cn.addInflightLocked(-c.size)
+	c.size = 0
+	refund := c.charged - memory.Resident(c.charged)
+	c.charged -= refund
+	cn.memory.Add(memory.Requests, -refund)
+	cn.resumeCallsLocked()
+}
+
+// Park is like Call.Park, given the context of a registered unary method. It does nothing for other contexts.
+func Park(ctx context.Context) {
+	t, ok := grpc.ServerTransportStreamFromContext(ctx).(transportStream)
+	if !ok {
+		return
+	}
+	if c, ok := t.s.receiver.(*Call); ok {
+		c.Park()
+	}
 }
 
 // halfClosed starts or defers the call.
@@ -215,6 +253,6 @@ func (c *conn) addInflightLocked(more int) {
 // inflightFullLocked reports whether new calls must wait until others on this connection have a response.
 func (c *conn) inflightFullLocked() bool {
 	l, n := &c.srv.cfg.Limits, c.mu.calls.bytes
-	return c.mu.calls.inflight >= l.MaxInflight || n >= l.MaxInflightBytes ||
+	return c.mu.calls.running() >= l.MaxInflight || n >= l.MaxInflightBytes ||
 		n >= guaranteedInflight && c.srv.inflight.Load() >= int64(l.TotalInflightBytes)
 }

@@ -48,8 +48,8 @@ func (r registrar) unary(method string, handle grpc.MethodHandler, impl any) fun
 	waits := method == "/v3lockpb.Lock/Lock" || method == "/v3electionpb.Election/Campaign"
 	return func(client *grpcserver.Call) {
 		request := bytes.Clone(client.Message())
-		if waits { // counted as work in flight, waiting calls would defer the call that ends their wait
-			client.Charge(-len(request))
+		if waits {
+			client.Park()
 		}
 		account := client.Memory()
 		account.Add(memory.Requests, forwardBytes)

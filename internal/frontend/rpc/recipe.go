@@ -14,6 +14,7 @@ import (
 	"keelson/internal/base/errs"
 	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
+	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/server/caller"
 	"keelson/internal/state/watch"
 )
@@ -92,6 +93,7 @@ func (s *recipe) awaitTurn(ctx context.Context, prefix []byte, last int64) (wait
 		if err != nil || len(resp.Kvs) == 0 {
 			return waited, resp.GetHeader().GetRevision(), err
 		}
+		grpcserver.Park(ctx)
 		if err := s.awaitDelete(ctx, resp.Kvs[0].Key, resp.Header.Revision); err != nil {
 			return waited, 0, err
 		}

@@ -35,6 +35,7 @@ func MemoryCollector(limitBytes int64, b *memory.Budget, stateBytes func() int64
 		for purpose, bytes := range s.ByPurpose {
 			gauge(held, bytes, memory.Purpose(purpose).String())
 		}
+		gauge(held, s.Spare, "spare")
 		gauge(waiting, int64(s.Waiting))
 		counter(waits, s.Waits)
 		counter(resets, s.Resets)
