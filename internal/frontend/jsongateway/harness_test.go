@@ -2,6 +2,7 @@ package jsongateway
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -212,10 +213,18 @@ func (s remoteServices) Open(ctx context.Context, method string, _ func()) (call
 
 type remoteStream struct{ stream grpc.ClientStream }
 
-func (s remoteStream) Send(request []byte) error { return s.stream.SendMsg(raw(request)) }
-func (s remoteStream) CloseSend(error)           { s.stream.CloseSend() }
-func (remoteStream) Ready() bool                 { return false }
-func (remoteStream) Close()                      {}
+// Send ignores io.EOF, which only means that the server has responded already. Recv returns the status.
+func (s remoteStream) Send(request []byte) error {
+	err := s.stream.SendMsg(raw(request))
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+func (s remoteStream) CloseSend(error) { s.stream.CloseSend() }
+func (remoteStream) Ready() bool       { return false }
+func (remoteStream) Close()            {}
 
 func (s remoteStream) Recv() (caller.Response, error) {
 	var m emptypb.Empty
