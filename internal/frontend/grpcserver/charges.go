@@ -105,6 +105,16 @@ func SetReadOnly(ctx context.Context) {
 	}
 }
 
+// SetPrepaid says that the registered method that ctx belongs to reserves the memory for its response, and keeps it
+// until ctx ends. A large response is then not charged a second time, which could get its connection evicted.
+func SetPrepaid(ctx context.Context) {
+	if t, ok := grpc.ServerTransportStreamFromContext(ctx).(transportStream); ok {
+		t.s.conn.mu.Lock()
+		defer t.s.conn.mu.Unlock()
+		t.s.state.prepaid = true
+	}
+}
+
 func (s *stream) setReadOnly() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()

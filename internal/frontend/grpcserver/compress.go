@@ -134,7 +134,7 @@ func (s *stream) compressUnlocking(g segment) {
 	var err error
 	size, rest := g.len(), g.data
 	if g.shared != nil {
-		p, err = s.compressFrom(size, g.shared)
+		p, err = compressFrom(s, size, g.shared)
 	} else {
 		p, err = s.conn.srv.compress(s.compressor, size, func(n int) (b []byte, _ error) {
 			b, rest = rest[:n], rest[n:]
@@ -262,7 +262,7 @@ func (c *conn) reserveCompression(size int) (held int) {
 // that reserveCompression reserved.
 func (s *stream) sendCompressedFrom(size int, src Source, held int, onStart, end func()) (sent bool, err error) {
 	c := s.conn
-	p, err := s.compressFrom(size, src)
+	p, err := compressFrom(s, size, src)
 	src.Close()
 	if err == nil && onStart != nil {
 		onStart()
@@ -288,7 +288,7 @@ func (s *stream) sendCompressedFrom(size int, src Source, held int, onStart, end
 }
 
 // compressFrom compresses the message that it reads from src.
-func (s *stream) compressFrom(size int, src io.Reader) (*compressedMessage, error) {
+func compressFrom(s *stream, size int, src io.Reader) (*compressedMessage, error) {
 	c := s.conn
 	buf := c.srv.getChunk()
 	defer c.srv.putChunk(buf)

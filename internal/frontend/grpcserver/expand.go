@@ -94,7 +94,7 @@ func (s *stream) admitExpansionLocked(size, buffer int) bool {
 		}
 		return false
 	}
-	return size <= smallMessageBytes || s.reserveLongLocked(buffer+s.messageCost(size))
+	return size <= smallMessageBytes || s.reserveLongLocked(buffer+messageCost(s, size))
 }
 
 // resumeLocked has the reader continue with a paused stream if its message may expand now.

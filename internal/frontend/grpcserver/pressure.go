@@ -196,13 +196,13 @@ func (s *stream) holdLocked(bytes int) bool {
 	if p != memory.Full || c.mu.throttle.grace >= 0 {
 		return true
 	}
-	s.resetLocked(s.retryCode(), errCanceled)
+	s.resetLocked(retryCode(s), errCanceled)
 	return false
 }
 
 // retryCode returns the code with which to reset the stream so that the client tries again, if that is safe.
 // Clients see REFUSED_STREAM as UNAVAILABLE. After INTERNAL_ERROR, clientv3 opens its streams again.
-func (s *stream) retryCode() http2.ErrCode {
+func retryCode(s *stream) http2.ErrCode {
 	if s.state.pending || s.state.readOnly {
 		return http2.ErrCodeRefusedStream
 	}

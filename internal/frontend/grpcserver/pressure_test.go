@@ -191,7 +191,7 @@ func blockAndRelease(t *testing.T, percent int, want memory.Pressure) {
 				t.Errorf("%s: got %v, want no error", method, err)
 			}
 		}
-		for range total * percent / 100 / (memory.Resident(callBytes) + streamBytes + 512) {
+		for range total * percent / 100 / (memory.Resident(callBytes) + streamBytes + slotBytes) {
 			calls.Go(func() { call("/test.Inline/Lock") })
 		}
 		pass(20 * time.Second)
@@ -622,6 +622,27 @@ func TestWaitingHandlersAreNotInFlight(t *testing.T) {
 		defer cancel()
 		if err := cc.Invoke(callCtx, "/test.Echo/Unary", value("x"), new(bytesValue)); err != nil {
 			t.Errorf("a call next to a waiting call: got %v, want no error", err)
+		}
+	})
+}
+
+func TestPrepaidResponseLargerThanTheBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 12 << 20
+		budget := budgetOf(t, 8<<20)
+		s := serverOf(t, Config{Memory: budget})
+		list := func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+			SetPrepaid(ctx)
+			reserved := memory.Reserve(ctx, memory.Responses)
+			context.AfterFunc(ctx, reserved.Close)
+			return value(string(pattern(size))), reserved.Grow(ctx, size)
+		}
+		methods := []grpc.MethodDesc{{MethodName: "List", Handler: list}}
+		s.RegisterService(&grpc.ServiceDesc{ServiceName: "test.Lists", Methods: methods}, nil)
+		got := new(bytesValue)
+		err := dial(t, listen(t, s)).Invoke(testContext(t), "/test.Lists/List", got, got, grpc.MaxCallRecvMsgSize(2*size))
+		if evictions := budget.Stats().Evictions; err != nil || len(got.Value) != size || evictions > 0 {
+			t.Errorf("got %d bytes, error %v and %d evictions, want %d bytes only", len(got.Value), err, evictions, size)
 		}
 	})
 }

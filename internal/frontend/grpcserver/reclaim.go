@@ -65,7 +65,7 @@ func (o accountOwner) ResetStalled(patience time.Duration) (reset bool) {
 			spared = spared || outputStalled < allowed
 		}
 		if stalled >= allowed {
-			s.resetLocked(s.retryCode(), errCanceled)
+			s.resetLocked(retryCode(s), errCanceled)
 			reset = true
 		}
 	}
@@ -142,7 +142,7 @@ func (o accountOwner) Evict() {
 	c.sendFinalGoAwayLocked()
 	for _, s := range c.mu.streams.open {
 		if !isWrite(s) {
-			s.resetLocked(s.retryCode(), errCanceled)
+			s.resetLocked(retryCode(s), errCanceled)
 		}
 	}
 	if len(c.mu.streams.open) == 0 {

@@ -127,14 +127,14 @@ func (s *stream) admitMessageLocked() bool {
 	case r.keepWindow && r.length <= smallMessageBytes:
 		return true // a lease renewal that was split between frames must not wait for memory
 	}
-	return s.reserveLongLocked(s.messageCost(r.length))
+	return s.reserveLongLocked(messageCost(s, r.length))
 }
 
 // messageCost returns the memory for a message of n bytes: its buffer, the handler's copy, and the handler of a call.
-func (s *stream) messageCost(n int) int {
+func messageCost(s *stream, n int) int {
 	cost := bufferBytes(n) + n
 	if s.state.pending {
-		cost += s.handlerFixedCost()
+		cost += handlerFixedCost(s)
 	}
 	return cost
 }

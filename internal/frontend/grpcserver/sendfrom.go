@@ -121,7 +121,8 @@ type sourceSender struct {
 // result reports whether the client may have received part of the message.
 func (s *stream) sendFrom(size int, src Source, onStart, end func()) (sent bool, err error) {
 	if s.compressor != nil {
-		if end == nil && s.awaitQueueEmpty() != nil {
+		isEmpty := func() bool { return s.queuedBytes() == 0 && s.send.uncompressed == nil }
+		if end == nil && s.awaitQueue(isEmpty) != nil {
 			src.Close()
 			return false, errStreamClosed
 		}
@@ -133,7 +134,7 @@ func (s *stream) sendFrom(size int, src Source, onStart, end func()) (sent bool,
 	putPrefix(m.prefixBuf[:], 0, size)
 	m.prefix = m.prefixBuf[:]
 	defer m.close()
-	if end != nil && m.left <= shortBytes && s.reserve(m.left) {
+	if end != nil && m.left <= shortBytes && m.reserveRest() {
 		err := m.sendRest(onStart, end)
 		return m.started, err
 	}
@@ -153,12 +154,12 @@ func (s *stream) sendFrom(size int, src Source, onStart, end func()) (sent bool,
 	return true, nil
 }
 
-// reserve counts n bytes of a response as queued if there is memory for them.
-func (s *stream) reserve(n int) bool {
-	c := s.conn
+// reserveRest counts the rest of the message as queued if there is memory for it.
+func (m *sourceSender) reserveRest() bool {
+	c := m.s.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return !s.state.closed && c.tryQueueLocked(n)
+	return !m.s.state.closed && c.tryQueueLocked(m.left)
 }
 
 func (m *sourceSender) endTurn() {

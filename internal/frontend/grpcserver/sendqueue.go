@@ -216,24 +216,6 @@ func (s *stream) awaitQueueSpace() error {
 	})
 }
 
-// awaitQueueSpaceFor is like awaitQueueSpace, for a sender that holds a message of n bytes while it waits.
-func (s *stream) awaitQueueSpaceFor(n int) error {
-	c := s.conn
-	c.mu.Lock()
-	mayWait := s.queuedBytes() > 0
-	c.mu.Unlock()
-	if mayWait {
-		c.memory.Add(memory.Responses, n)
-		defer c.memory.Add(memory.Responses, -n)
-	}
-	return s.awaitQueueSpace()
-}
-
-// awaitQueueEmpty blocks until the stream has nothing in its queue.
-func (s *stream) awaitQueueEmpty() error {
-	return s.awaitQueue(func() bool { return s.queuedBytes() == 0 && s.send.uncompressed == nil })
-}
-
 // awaitQueue blocks until the holds function returns true. That function is called with mu held, each time
 // the queue becomes short.
 func (s *stream) awaitQueue(holds func() bool) error {

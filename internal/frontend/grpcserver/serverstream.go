@@ -1,6 +1,7 @@
 package grpcserver
 
 import (
+	"bytes"
 	"context"
 	"io"
 
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"keelson/internal/base/bufpool"
+	"keelson/internal/base/memory"
 )
 
 // serverStream is the grpc.ServerStream of a registered handler.
@@ -87,7 +89,7 @@ func (ss *serverStream) SendMsg(m any) error {
 // send queues a message and takes over the caller's reference to buf.
 func (ss *serverStream) send(buf mem.Buffer) error {
 	c := ss.s.conn
-	if err := ss.s.awaitQueueSpaceFor(buf.Len()); err != nil {
+	if err := ss.awaitQueueSpace(buf.Len()); err != nil {
 		buf.Free()
 		return err
 	}
@@ -97,9 +99,26 @@ func (ss *serverStream) send(buf mem.Buffer) error {
 		buf.Free()
 		return status.FromContextError(ss.ctx.Err()).Err()
 	}
-	ss.s.sendLocked(buf.ReadOnlyData(), buf)
+	if ss.s.state.prepaid && buf.Len() > sendAheadBytes {
+		ss.s.sendSharedLocked(buf.Len(), bytes.NewReader(buf.ReadOnlyData())) // the garbage collector frees buf
+	} else {
+		ss.s.sendLocked(buf.ReadOnlyData(), buf)
+	}
 	c.wakeLocked()
 	return nil
+}
+
+// awaitQueueSpace blocks until the stream can take another message. It charges the n bytes of that message meanwhile.
+func (ss *serverStream) awaitQueueSpace(n int) error {
+	c := ss.s.conn
+	c.mu.Lock()
+	mayWait := ss.s.queuedBytes() > 0
+	c.mu.Unlock()
+	if mayWait {
+		c.memory.Add(memory.Responses, n)
+		defer c.memory.Add(memory.Responses, -n)
+	}
+	return ss.s.awaitQueueSpace()
 }
 
 // RecvMsg implements grpc.ServerStream.

@@ -105,7 +105,7 @@ func (c *Call) halfClosed() *status.Status {
 		return nil
 	}
 	// A large call joins the queue only when it has its memory, so that it does not hold up small ones.
-	cost := c.handlerCost()
+	cost := handlerCost(&c.stream)
 	if cost-c.recv.long.paidBytes() <= smallCallBytes || c.reserveLongLocked(cost) {
 		c.deferLocked()
 	} else {
@@ -134,7 +134,7 @@ func (s *stream) tryStartLocked() bool {
 		c.throttleLocked()
 		return false
 	}
-	cost := max(0, s.handlerCost()-s.recv.long.paidBytes())
+	cost := max(0, handlerCost(s)-s.recv.long.paidBytes())
 	if cost > 0 && !c.memory.TryGrow(memory.Requests, cost) {
 		c.throttleLocked()
 		if calls.allowance <= 0 || cost > smallCallBytes {
@@ -150,12 +150,12 @@ func (s *stream) tryStartLocked() bool {
 }
 
 // handlerCost returns the memory that the handler of a pending stream will hold.
-func (s *stream) handlerCost() int {
+func handlerCost(s *stream) int {
 	call, ok := s.receiver.(*Call)
 	if !ok {
 		return handlerBytes
 	}
-	cost := s.handlerFixedCost() + len(call.msg) // the handler has a copy, such as a raft entry
+	cost := handlerFixedCost(s) + len(call.msg) // the handler has a copy, such as a raft entry
 	if call.pooled != nil {
 		cost += cap(*call.pooled)
 	}
@@ -163,7 +163,7 @@ func (s *stream) handlerCost() int {
 }
 
 // handlerFixedCost returns the memory that the handler of a call holds in addition to the request.
-func (s *stream) handlerFixedCost() int {
+func handlerFixedCost(s *stream) int {
 	if s.headers.target.registered != nil {
 		return handlerBytes
 	}

@@ -49,6 +49,7 @@ type streamState struct {
 	awaitsMemory bool // the stream is a complete call that is deferred once it has its reservation
 	unread       bool // the stream is a call whose response waits for the client
 	readOnly     bool // see Call.SetReadOnly
+	prepaid      bool // see SetPrepaid
 }
 
 // requestData is how much of a request has arrived.

@@ -89,6 +89,7 @@ func unary[Req, Resp any](s *service, name string, call func(context.Context, *R
 func listing[Req, Resp any](call func(context.Context, *Req) (Resp, error)) func(context.Context, *Req) (Resp, error) {
 	return func(ctx context.Context, req *Req) (Resp, error) {
 		grpcserver.SetReadOnly(ctx)
+		grpcserver.SetPrepaid(ctx)
 		ctx, reserved := caller.WithReservation(ctx, memory.Responses)
 		context.AfterFunc(ctx, reserved.Close) // ctx ends once the response has been sent
 		return call(ctx, req)
