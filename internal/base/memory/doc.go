@@ -22,8 +22,8 @@
 //	 95%   the largest connections of the largest clients are closed
 //	100%   Full, and new connections wait
 //
-// New watchers of a client that is within its share as a whole do not wait below 100%. Fixed costs that stay for
-// long are charged at half their size; see Resident.
+// New watchers wait only halfway to the next threshold, and not below 100% if their client is within its share as
+// a whole. Fixed costs that stay for long are charged at half their size; see Resident.
 //
 // A connection can always have a few small requests in progress. While users are required, all connections without
 // one form a single client, which reaches Wait and Full at a small part of the budget. Memory is taken back from

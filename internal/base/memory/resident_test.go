@@ -27,16 +27,34 @@ func TestSurgeDisplacesOnlyNewcomers(t *testing.T) {
 
 func TestWatcherNextToIdleConnections(t *testing.T) {
 	withBudget(t, Config{}, func(f *fixture) {
-		member := f.crowd(1, 90)
+		member := f.crowd(1, 91)
 		if member.TryAddWatcher(1) || member.IsClientWithinShare(1) {
-			t.Error("a client that holds 90% in small connections may add a watcher or keep waiting, want neither")
+			t.Error("a client that holds 91% in small connections may add a watcher or keep waiting, want neither")
 		}
 		other := f.Open("other", 0, nil)
 		if !other.TryAddWatcher(unit) {
-			t.Error("a client within its share got no watcher at 90% of the budget, want one")
+			t.Error("a client within its share got no watcher at 91% of the budget, want one")
 		}
 		if other.TryAddWatcher(10 * unit) {
 			t.Error("a client got a watcher beyond the whole budget, want none")
+		}
+	})
+}
+
+func TestWatchersGoOnWhereRequestsWait(t *testing.T) {
+	withBudget(t, Config{}, func(f *fixture) {
+		member := f.crowd(1, 87)
+		if !member.TryAddWatcher(1) {
+			t.Error("a small connection got no watcher at 87% of the budget, want one")
+		}
+	})
+	withBudget(t, Config{}, func(f *fixture) {
+		a := f.Open("a", 0, nil)
+		for a.TryAddWatcher(unit / 10) {
+		}
+		if got := a.Pressure(); got != Wait || a.Held() <= percent(f.Total(), waitPercent) {
+			t.Errorf("watchers took %d of %d bytes and caused pressure %d, want more than %d%% and Wait",
+				a.Held(), f.Total(), got, waitPercent)
 		}
 	})
 }
