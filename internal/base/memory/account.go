@@ -291,7 +291,8 @@ func (a *Account) IsClientWithinShare(n int) bool {
 	return a.isClientWithinShareLocked(int64(n))
 }
 
-// CountWaiting counts the start (1) or end (-1) of a wait in which the caller polls TryAddWatcher. It affects only reports.
+// CountWaiting counts the start (1) or end (-1) of a wait in which the caller polls TryAddWatcher.
+// It affects only reports.
 func (a *Account) CountWaiting(change int) {
 	if a == nil {
 		return

@@ -582,6 +582,25 @@ func TestEvictionEndsBlockedWrites(t *testing.T) {
 	})
 }
 
+func TestEvictionDoesNotWaitForParkedCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		budget := budgetOf(t, 16<<20)
+		s := serverOf(t, Config{Memory: budget})
+		s.HandleUnary("/test.Inline/Lock", func(c *Call) {
+			c.Park()
+			c.OnAbandon(c.Fail)
+		})
+		client := raw(t, listen(t, s))
+		client.call("/test.Inline/Lock", "")
+		client.roundTrip()
+		occupy(t, budget, 96)
+		pass(time.Second)
+		if got := charged(s, memory.Connections); got != 0 {
+			t.Errorf("the evicted connection still holds %d bytes after a second, want it to be closed", got)
+		}
+	})
+}
+
 // A client cannot repeat a large request transparently, so streams that were on their way must be kept.
 func TestStreamsOnTheirWayAreNotRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

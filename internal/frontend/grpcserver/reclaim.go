@@ -102,13 +102,14 @@ func awaitsRequestLocked(s *stream) bool {
 }
 
 // isWrite reports whether the stream is a unary call or HTTP request that has started and may change something.
+// A parked call does not count, because giving it time to finish would only keep its memory in use.
 func isWrite(s *stream) bool {
 	if s.response.http { // a response that has begun but not ended is a stream of events
 		unary := s.state.remoteClosed && (!s.response.headersSent || s.response.ended)
 		return unary && !s.state.pending && s.headers.method != http.MethodGet
 	}
-	_, isCall := s.receiver.(*Call)
-	if !isCall || s.state.pending || s.state.readOnly {
+	call, isCall := s.receiver.(*Call)
+	if !isCall || s.state.pending || s.state.readOnly || call.parked && !call.responded {
 		return false
 	}
 	r := s.headers.target.registered
