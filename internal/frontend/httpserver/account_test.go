@@ -30,7 +30,11 @@ func runBudget(t *testing.T, total int64) *memory.Budget {
 func serveCharged(t *testing.T, b *memory.Budget, h http.HandlerFunc) (dial func() net.Conn) {
 	l := newQueue(&net.TCPAddr{})
 	f := Serve(l, FrontConfig{HTTP: h, GRPC: discardAll, Memory: b, Clock: clock.Real{}, Logger: zap.NewNop()})
-	t.Cleanup(func() { _ = f.Shutdown(t.Context()) }) // the context has ended, so connections are closed
+	t.Cleanup(func() {
+		_ = f.Shutdown(t.Context()) // the context has ended, so connections are closed
+		// net/http sleeps before it closes a connection with unread input, and fake time stops when the test ends.
+		<-time.After(time.Second)
+	})
 	return func() net.Conn {
 		near, far := net.Pipe()
 		t.Cleanup(func() { near.Close() })
