@@ -33,7 +33,7 @@ type callCounts struct {
 	deferred streamList // the pending streams that are ready to start
 	asleep   bool       // the reader has to be interrupted when the first deferred stream may start
 	inflight int        // calls that were passed to a handler and have no response yet
-	parked   int        // those of them that wait for other calls; see Call.Park
+	parked   int        // calls in flight that wait for other calls; see Call.Park
 	unread   int        // calls whose response waits for the client
 	bytes    int        // total request size of those calls
 	// allowance is what is left of maxAllowance. Both matter only while the connection is throttled.
