@@ -114,6 +114,7 @@ func TestMessagesStayCompressedWhileHandlerIsBusy(t *testing.T) {
 		client.must(client.fr.WriteData(id, false, framed("\x0a\x04wait")))
 		client.must(client.fr.WriteData(id, false, bytes.Repeat(gzipped(t, string(make([]byte, size))), 10)))
 		wantNoReset(t, "after the messages", client.roundTrip())
+		synctest.Wait() // while the first message expands, its reservation is charged too
 		if got := charged(s, memory.Requests); got > 2*size {
 			t.Errorf("the unread messages hold %d bytes, want at most %d", got, 2*size)
 		}
