@@ -539,6 +539,7 @@ func TestHiddenMemoryIsCharged(t *testing.T) {
 				client := raw(t, listen(t, s), noWindow)
 				hold(t, client)
 				wantNoReset(t, "after the requests", client.roundTrip())
+				synctest.Wait() // a compressed message expands only once its handler has read the previous one
 				if got := held(budget); got < size {
 					t.Errorf("the connection is charged %d bytes, want at least %d", got, size)
 				}
