@@ -294,6 +294,8 @@ type Auth struct {
 	Token        string
 	TokenTTLSecs uint
 	BcryptCost   uint
+	// File is the file that declares users and roles (see package authfile), or "" if there is none.
+	File string
 }
 
 // Discovery holds the settings for finding the members of a new cluster.

@@ -484,6 +484,9 @@ func keelsonSettings(c *Config) []setting {
 		{name: "limits-file", group: groupKeelson, option: text(&c.Admission.LimitsFile),
 			help: "YAML file that sets limits for users, certificates, addresses and key prefixes. Changes take effect " +
 				"without a restart."},
+		{name: "auth-file", group: groupKeelson, option: text(&c.Auth.File),
+			help: "YAML file that declares users and roles. The member enables authentication, and serves no " +
+				"client while it is off. Changes take effect without a restart."},
 		{name: "listen-console-urls", group: groupKeelson, option: urls(&c.Listen.Console),
 			help: "URLs on which to serve the web console, such as http://127.0.0.1:2381. HTTPS URLs use --cert-file " +
 				"and --key-file."},
