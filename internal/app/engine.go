@@ -43,6 +43,7 @@ func (n *Node) buildGRPC() {
 		Info:        s,
 		Quota:       s.Space,
 		Health:      s.Health,
+		Closed:      &n.member.Closed,
 		Observer:    observer,
 		MaxTxnOps:   int(n.cfg.Limits.MaxTxnOps),
 		Slow: rpc.SlowLog{

@@ -36,6 +36,7 @@ import (
 	"keelson/internal/server/authsvc"
 	"keelson/internal/server/autocompact"
 	"keelson/internal/server/checkpointer"
+	"keelson/internal/server/closure"
 	"keelson/internal/server/compactor"
 	"keelson/internal/server/hashcheck"
 	"keelson/internal/state/auth"
@@ -126,6 +127,7 @@ type Member struct {
 	stopping   chan struct{} // closed by Stop
 	background sync.WaitGroup
 
+	Closed     closure.Set    // the reasons why the member serves no clients
 	Memory     *memory.Budget // for clients' connections
 	Server     *server.Server
 	Conversion *reencrypt.Manager

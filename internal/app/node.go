@@ -332,6 +332,7 @@ func (n *Node) pages() httpserver.Config {
 		Metrics:       n.out.Metrics.Handler(n.refreshGauges),
 		Vars:          n.vars,
 		Storage:       s.Health,
+		Closed:        &n.member.Closed,
 		Pprof:         n.cfg.HTTP.Pprof || n.cfg.Log.Debug(),
 		Traces:        n.cfg.Log.Debug(),
 		Guard:         n.out.Metrics.Guard,

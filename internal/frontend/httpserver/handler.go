@@ -15,6 +15,7 @@ import (
 
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/config"
+	"keelson/internal/server/closure"
 )
 
 // Config is the configuration of the handlers.
@@ -24,6 +25,8 @@ type Config struct {
 	Problems func() []string
 	// Storage says whether the member can do its job. It may be nil.
 	Storage StorageHealth
+	// Closed holds the reasons why the member serves no clients. It may be nil.
+	Closed  *closure.Set
 	Observe HealthObserver
 	// Versions returns the server, cluster and storage versions. A version that has not been decided
 	// yet is "".
@@ -82,11 +85,11 @@ func NewMetricsHandler(c Config) http.Handler {
 
 func (c *Config) installHealth(mux *http.ServeMux, costly *costlyPages) {
 	mux.Handle("/metrics", costly.limit(c.Metrics))
-	mux.Handle("/health", &healthPage{c.Health, c.Storage, c.Observe, c.Logger})
+	mux.Handle("/health", &healthPage{c.Health, c.Storage, c.Closed, c.Observe, c.Logger})
 	installProbe(mux, probe{kind: "livez", checks: livezChecks(c.Health), observe: c.Observe, lg: c.Logger})
 	installProbe(mux, probe{
 		kind: "readyz", checks: readyzChecks(c.Health), storage: c.Storage, notes: c.Problems,
-		observe: c.Observe, lg: c.Logger,
+		closed: c.Closed, observe: c.Observe, lg: c.Logger,
 	})
 }
 

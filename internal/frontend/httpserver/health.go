@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/base/errs"
+	"keelson/internal/server/closure"
 	"keelson/internal/state/alarm"
 )
 
@@ -51,6 +52,7 @@ type healthResponse struct {
 type healthPage struct {
 	health  Health
 	storage StorageHealth // may be nil
+	closed  *closure.Set  // may be nil
 	observe HealthObserver
 	lg      *zap.Logger
 }
@@ -99,6 +101,10 @@ func (p *healthPage) whyUnhealthy(ctx context.Context, excluded []string, serial
 	if reason := p.storageProblem(excluded, serializable); reason != "" {
 		return "STORAGE ERROR:" + reason
 	}
+	// A restart would not open a closed member any sooner, so liveness probes succeed.
+	if closed := p.closed.Active(); len(closed) > 0 && !isLivenessProbe(excluded, serializable) {
+		return "NOT SERVING:" + closed[0].Text
+	}
 	if !serializable && !p.health.HasLeader() {
 		p.lg.Warn("serving /health false; no leader")
 		return "RAFT NO LEADER"
@@ -117,11 +123,15 @@ func (p *healthPage) storageProblem(excluded []string, serializable bool) string
 	if p.storage == nil {
 		return ""
 	}
-	lenient := serializable || slices.Contains(excluded, alarm.NoSpace.String())
-	if lenient && !p.storage.Withdrawn() {
+	if isLivenessProbe(excluded, serializable) && !p.storage.Withdrawn() {
 		return ""
 	}
 	return p.storage.Unfit()
+}
+
+// isLivenessProbe reports whether a request for /health has the parameters that liveness probes use.
+func isLivenessProbe(excluded []string, serializable bool) bool {
+	return serializable || slices.Contains(excluded, alarm.NoSpace.String())
 }
 
 // isAuthError reports whether a read failed only for lack of permissions, which counts as healthy.

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/config"
+	"keelson/internal/server/closure"
 	"keelson/internal/state/alarm"
 )
 
@@ -53,6 +54,7 @@ type probe struct {
 	path    string // "/livez/serializable_read"
 	checks  []check
 	storage StorageHealth   // checked before the others; may be nil
+	closed  *closure.Set    // its reasons are listed only while they apply; may be nil
 	notes   func() []string // additional lines; may be nil
 	observe HealthObserver
 	lg      *zap.Logger
@@ -121,6 +123,10 @@ func (p *probe) run(ctx context.Context, header http.Header, excluded []string) 
 	}
 	var b strings.Builder
 	ok = true
+	for _, reason := range p.closed.Active() {
+		ok = false
+		fmt.Fprintf(&b, "[-]%s failed: %s\n", reason.Name, reason.Text)
+	}
 	for _, c := range p.checks {
 		if slices.Contains(excluded, c.name) {
 			continue

@@ -281,7 +281,7 @@ func (x *call) admit(r wireRequest, from caller.Client) bool {
 	}
 	x.trace.Request(r)
 	x.arrived = x.hot.slow.Clock.Now()
-	if _, err := x.hot.gate.admit(from, Unary, x.hot.gate.learnerServes(r)); err != nil {
+	if _, err := x.hot.gate.admit(from, Unary, r, x.hot.gate.learnerServes(r)); err != nil {
 		x.log(func(req any) callStats { return measure(req, nil) })
 		x.failEarly(toStatus(err).Err())
 		return false

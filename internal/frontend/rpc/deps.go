@@ -14,6 +14,7 @@ import (
 	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
 	"keelson/internal/server/caller"
+	"keelson/internal/server/closure"
 	"keelson/internal/state"
 	"keelson/internal/state/watch"
 )
@@ -41,6 +42,8 @@ type Deps struct {
 	Observer    Observer // nil disables metrics
 	Tracer      Tracer   // nil disables tracing
 	Slow        SlowLog
+	// Closed holds the reasons to reject all clients. It may be nil.
+	Closed *closure.Set
 	// Guard recovers panics in read-only reporting methods and in the logging of slow calls. It may be nil.
 	Guard *lifecycle.Guard
 	// User returns the name of a call's user, or "" if there is none. It is called once for each

@@ -16,7 +16,7 @@
 // functions in process. Methods whose responses are built as a whole and may be large are wrapped by listing, which
 // keeps their memory reserved until the response has been sent.
 //
-// Order of checks for a unary call (gate.go): decode; capability; learner; client API version;
+// Order of checks for a unary call (gate.go): decode; closure; capability; learner; client API version;
 // leader, if the client requires one; space quota; rules for the request itself; the server. A
 // stream passes the gate before its first message is read. All methods are counted, traced, and
 // logged if slow.

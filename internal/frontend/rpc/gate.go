@@ -12,6 +12,7 @@ import (
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/base/wire"
 	"keelson/internal/server/caller"
+	"keelson/internal/server/closure"
 )
 
 // Request metadata that the gate reads.
@@ -25,6 +26,7 @@ const (
 type gate struct {
 	info     Info
 	health   Health
+	closed   *closure.Set // may be nil
 	observer Observer
 	tracer   Tracer // nil if tracing is disabled
 	user     func(caller.Client) string
@@ -42,9 +44,12 @@ func (g *gate) trace(ctx func() context.Context, method string) Trace {
 	return g.tracer.Begin(ctx(), method)
 }
 
-// admit checks a unary call after its request is decoded, or a stream before its first message. The serves
-// argument is true if a member that may be behind, such as a learner, is allowed to serve the call.
-func (g *gate) admit(c caller.Client, kind MethodKind, serves bool) (wantsLeader bool, err error) {
+// admit checks a unary call after its request is decoded, or a stream before its first message, in which case req is
+// nil. The serves argument is true if a member that may be behind, such as a learner, is allowed to serve the call.
+func (g *gate) admit(c caller.Client, kind MethodKind, req any, serves bool) (wantsLeader bool, err error) {
+	if err := g.closed.Check(req); err != nil {
+		return false, err
+	}
 	if !g.info.IsCapable() {
 		return false, errs.ErrNotCapable
 	}
@@ -95,7 +100,7 @@ func (g *gate) admitStream(
 	kind MethodKind,
 	serves bool,
 ) (_ context.Context, end func(), err error) {
-	wantsLeader, err := g.admit(c, kind, serves)
+	wantsLeader, err := g.admit(c, kind, nil, serves)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -37,7 +37,7 @@ func newService(g *gate, slow slowLog, name string) *service {
 func unary[Req, Resp any](s *service, name string, call func(context.Context, *Req) (Resp, error)) {
 	observer := s.gate.observer.Method(s.desc.ServiceName, name, Unary)
 	run := func(ctx context.Context, req *Req) (any, error) {
-		if _, err := s.gate.admit(caller.FromContext(ctx), Unary, s.gate.learnerServes(req)); err != nil {
+		if _, err := s.gate.admit(caller.FromContext(ctx), Unary, req, s.gate.learnerServes(req)); err != nil {
 			return nil, toStatus(err).Err()
 		}
 		if name != "Authenticate" { // the connection has no user until Authenticate has run

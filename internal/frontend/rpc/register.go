@@ -28,6 +28,7 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 	g := &gate{
 		info:       d.Info,
 		health:     d.Health,
+		closed:     d.Closed,
 		observer:   orDiscard(d.Observer),
 		tracer:     d.Tracer,
 		user:       d.User,

@@ -236,7 +236,10 @@ func TestGateClientVersion(t *testing.T) {
 	m := &fakeMember{leadless: true}
 	c := newCounters()
 	g := &gate{info: m, health: m, observer: c}
-	admit := func(ctx context.Context) error { _, err := g.admit(caller.FromContext(ctx), Unary, false); return err }
+	admit := func(ctx context.Context) error {
+		_, err := g.admit(caller.FromContext(ctx), Unary, nil, false)
+		return err
+	}
 	ctx := metadata.NewIncomingContext(t.Context(), metadata.MD{"client-api-version": {"\xff"}, "hasleader": {"true"}})
 	wantError(t, toStatus(admit(ctx)).Err(), errs.ErrInvalidClientAPIVersion)
 	_, _, err := g.admitStream(ctx, caller.FromContext(ctx), BidiStream, false)

@@ -85,7 +85,7 @@ type watchCall struct {
 // open starts a stream.
 func (s *watchService) open(call duplex) (grpcserver.StreamHandler, error) {
 	trace := s.gate.trace(call.Context, call.Method())
-	wantsLeader, err := s.gate.admit(call, BidiStream, false)
+	wantsLeader, err := s.gate.admit(call, BidiStream, nil, false)
 	if err != nil {
 		err = toStatus(err).Err()
 		trace.End(err)
