@@ -1,0 +1,34 @@
+# Alert rules for clusters with --backup-url. docs/operate/monitoring.md describes how to use them. Only the
+# member that makes the backups has these metrics.
+groups:
+  - name: etcd backups
+    rules:
+      - alert: EtcdBackupLate
+        expr: time() - max by (job) (keelson_backup_last_success_timestamp_seconds{job="etcd", kind="log"}) > 300
+        for: 1m # a new leader first reads the repository
+        labels: {severity: warning}
+        annotations:
+          summary: "changes from the last {{ $value | humanizeDuration }} have not been backed up"
+          action: "Run `etcdctl backup status` to find the cause."
+      - alert: EtcdBaseBackupMissing
+        expr: >-
+          time() - max by (job) (keelson_backup_last_success_timestamp_seconds{job="etcd", kind="base"}) > 2 * 86400
+          or absent(keelson_backup_last_success_timestamp_seconds{job="etcd", kind="base"})
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: no base backup has succeeded in the last two days
+          action: "Run `etcdctl backup status` to find the cause. If it reports nothing, check that the members run with --backup-url."
+      - alert: EtcdBackupDamaged
+        expr: max by (job) (keelson_backup_damaged_files{job="etcd"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: backup files are missing, damaged or foreign
+          action: "Run `etcdctl backup check` to see which files are affected."
+      - alert: EtcdBackupGap
+        expr: max by (job) (delta(keelson_backup_gaps{job="etcd"}[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: some changes are missing from the backups
+          action: "Run `etcdctl backup status` to see which time ranges cannot be restored."
