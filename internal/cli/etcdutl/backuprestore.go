@@ -24,8 +24,8 @@ import (
 	"keelson/internal/config"
 	"keelson/internal/consensus/bootstrap"
 	"keelson/internal/ops/backup"
+	"keelson/internal/ops/restore"
 	"keelson/internal/state/membership"
-	"keelson/internal/state/transfer"
 	"keelson/internal/storage/datadir"
 	"keelson/internal/storage/etcddb"
 )
@@ -142,10 +142,7 @@ func (b *backupRestore) create(ctx context.Context, final datadir.Dirs) error {
 			if err := b.prepare(ctx, s); err != nil {
 				return err
 			}
-			return b.restoreInto(ctx, building, b.member, b.plan,
-				func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error) {
-					return b.importContent(ctx, p, &s.Content, s.Bytes(), b.member, plan)
-				})
+			return b.restoreState(ctx, b.target(building, b.member, b.plan), s)
 		})
 	})
 }
@@ -164,7 +161,10 @@ func (b *backupRestore) rehearse(ctx context.Context, final datadir.Dirs) error 
 		if err := b.prepare(ctx, s); err != nil {
 			return err
 		}
-		s.Content = startingAt(s.Content, b.member.start)
+		if err := s.Compact(ctx, s.Point.Revision); err != nil {
+			return err
+		}
+		s.Content = restore.StartingAt(s.Content, b.member.start)
 		return tryRestore(ctx, s)
 	})
 }
@@ -186,7 +186,7 @@ func (b *backupRestore) tryEncryptionKey(ctx context.Context, p datadir.Dirs) er
 	return errors.Join(err, b.FS.RemoveAll(dir))
 }
 
-// prepare determines the new cluster, checks the arguments that depend on the backup, and drops the history.
+// prepare determines the new cluster, and checks the arguments that depend on the backup.
 func (b *backupRestore) prepare(ctx context.Context, s *backup.State) error {
 	err := b.chooseMembers(s.Content.Members)
 	if err != nil {
@@ -205,7 +205,7 @@ func (b *backupRestore) prepare(ctx context.Context, s *backup.State) error {
 			etcdserverpb.AlarmType(a.Kind), a.Member)
 	}
 	b.liveKeys = s.Keys
-	return s.Compact(s.Point.Revision)
+	return nil
 }
 
 // chooseMembers fills in the member list, the name and the peer URLs, unless the command line gives them.

@@ -37,7 +37,7 @@
 //
 // The file formats and their checks are in etcddb, wal, checkpoint and revlog. Conversions are in
 // transfer and adopt, and keys in keyring. Package bootstrap determines the members of a new
-// cluster, and lostquorum works out what a recovery would lose.
+// cluster, restore builds their files, and lostquorum works out what a recovery would lose.
 //
 // # Files
 //

@@ -54,11 +54,12 @@ func (p *progress) add(n int) {
 	}
 }
 
-// end erases the line.
+// end erases the line. Calling it again does nothing.
 func (p *progress) end() {
 	if p.u.Width != nil && p.drawn {
 		fmt.Fprintf(p.u.Stderr, "\r%s\r", strings.Repeat(" ", len(p.line())))
 	}
+	p.drawn = false
 }
 
 // line renders the bar, truncated to the width of the terminal.

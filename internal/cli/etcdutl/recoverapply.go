@@ -19,8 +19,8 @@ import (
 	"keelson/internal/config"
 	"keelson/internal/consensus/bootstrap"
 	"keelson/internal/ops/lostquorum"
+	"keelson/internal/ops/restore"
 	"keelson/internal/state/membership"
-	"keelson/internal/state/transfer"
 	"keelson/internal/storage/datadir"
 	"keelson/internal/storage/wal"
 )
@@ -196,7 +196,7 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 	r := restoration{start: a.plan.NewRevision, origin: base.Origin{
 		Reason: base.ReasonRecover, Parent: a.plan.Lineage.ID, BranchRevision: a.plan.NewRevision - a.plan.Raise,
 	}}
-	if err := a.restoreInto(ctx, building, r, plan, a.source(s, r)); err != nil {
+	if err := a.build(ctx, a.target(building, r, plan), s); err != nil {
 		return errors.Join(err, a.FS.RemoveAll(building.Member), a.FS.RemoveAll(building.WAL))
 	}
 	for _, dir := range []string{building.Checkpoints, building.Member, a.final.Data, path.Dir(building.WAL)} {
@@ -207,18 +207,16 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 	return nil
 }
 
-// source returns an importer for the survivor's state, or for the backup that the plan names.
-func (a *application) source(s survivor, r restoration) importer {
-	return func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error) {
-		if a.plan.Backup == nil {
-			c, bytes, err := s.Content(config.Version)
-			if err != nil {
-				return nil, err
-			}
-			return a.importContent(ctx, p, c, bytes, r, plan)
-		}
-		return a.importBackup(ctx, p, r, plan)
+// build creates the new member from the survivor's state, or from the backup that the plan names.
+func (a *application) build(ctx context.Context, t restore.Target, s survivor) error {
+	if a.plan.Backup != nil {
+		return a.buildFromBackup(ctx, t)
 	}
+	c, bytes, err := s.Content(config.Version)
+	if err != nil {
+		return err
+	}
+	return a.restoreContent(ctx, t, c, bytes)
 }
 
 // checkOthers contacts the other members. It fails if a quorum can run, or if a member that the plan does not

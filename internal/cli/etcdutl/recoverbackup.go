@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"keelson/internal/consensus/bootstrap"
 	"keelson/internal/ops/backup"
 	"keelson/internal/ops/lostquorum"
-	"keelson/internal/state/transfer"
-	"keelson/internal/storage/datadir"
+	"keelson/internal/ops/restore"
 )
 
 // addBackup adds what a repository knows to the options of a recovery. The plan is the one without a backup. Only
@@ -51,35 +49,20 @@ func (u *utl) addBackup(
 	return nil
 }
 
-// importBackup builds the state of the new member from the backup that the plan names.
-func (a *application) importBackup(
-	ctx context.Context,
-	p datadir.Dirs,
-	r restoration,
-	plan bootstrap.Plan,
-) (in *transfer.Incoming, err error) {
+// buildFromBackup creates the new member from the backup that the plan names.
+func (a *application) buildFromBackup(ctx context.Context, t restore.Target) error {
 	from := a.plan.Backup
 	if from.Signed && a.identity == "" {
 		// Without the key, a forged backup in plaintext could take the place of the signed one.
-		return nil, backup.ErrKeyNeeded
+		return backup.ErrKeyNeeded
 	}
 	repo, err := a.openRepository(ctx, from.URL, a.identity)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if err := a.FS.MkdirAll(p.Member); err != nil {
-		return nil, err
+	if err := a.FS.MkdirAll(t.Dirs.Member); err != nil {
+		return err
 	}
 	point := backup.Point{Generation: from.Generation, Revision: from.Revision, Index: from.Index}
-	err = a.withState(ctx, repo, point, p.Member, func(s *backup.State) (err error) {
-		if err := s.Compact(point.Revision); err != nil {
-			return err
-		}
-		in, err = a.importContent(ctx, p, &s.Content, s.Bytes(), r, plan)
-		return err
-	})
-	if err != nil && in != nil {
-		return nil, errors.Join(err, in.Discard())
-	}
-	return in, err
+	return a.withState(ctx, repo, point, t.Dirs.Member, func(s *backup.State) error { return a.restoreState(ctx, t, s) })
 }

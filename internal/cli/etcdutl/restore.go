@@ -1,6 +1,7 @@
 package etcdutl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"path"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
@@ -18,10 +20,11 @@ import (
 	"keelson/internal/config"
 	"keelson/internal/consensus/bootstrap"
 	"keelson/internal/consensus/peerapi"
-	"keelson/internal/state"
+	"keelson/internal/ops/backup"
+	"keelson/internal/ops/restore"
 	"keelson/internal/state/membership"
-	"keelson/internal/state/transfer"
 	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/encryption"
 	"keelson/internal/storage/etcddb"
 )
 
@@ -51,14 +54,7 @@ snapshot.`,
 			if r.markCompacted != (r.bump > 0) {
 				return failf(exitArguments, "--mark-compacted required if --revision-bump > 0") // etcd's name for the flag
 			}
-			return u.restore(
-				ctx,
-				args[0],
-				r,
-				func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error) {
-					return u.checkAndImport(ctx, p, args[0], r, plan)
-				},
-			)
+			return u.restore(ctx, args[0], r)
 		}),
 	}
 	r.memberFlags(cmd)
@@ -116,9 +112,6 @@ func (r *restoration) memberFlags(cmd *cobra.Command) {
 	}
 }
 
-// importer builds the state of a new member.
-type importer func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error)
-
 // restore creates the directory of a member from a snapshot:
 //
 //	<data-dir>/member.restoring/   while the member is being built
@@ -126,7 +119,7 @@ type importer func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*t
 //
 // A separate raft log is renamed last, because the server would mistake a raft log without a checkpoint for a
 // new member. Incomplete files are removed by this run or the next.
-func (u *utl) restore(ctx context.Context, source string, r restoration, load importer) error {
+func (u *utl) restore(ctx context.Context, source string, r restoration) error {
 	plan, err := u.restorePlan(ctx, r)
 	if err != nil {
 		return err
@@ -148,7 +141,9 @@ func (u *utl) restore(ctx context.Context, source string, r restoration, load im
 		zap.Uint64("initial-memory-map-size", r.mapSize),
 	}
 	lg.Info("restoring snapshot", where...)
-	err = u.buildMember(final, func(building datadir.Dirs) error { return u.restoreInto(ctx, building, r, plan, load) })
+	err = u.buildMember(final, func(building datadir.Dirs) error {
+		return u.restoreSnapshot(ctx, building, source, r, plan)
+	})
 	if err != nil {
 		return err
 	}
@@ -225,67 +220,61 @@ func (u *utl) restoreTarget(p datadir.Dirs) error {
 	return u.FS.RemoveAll(p.WithSuffix(restoringSuffix).WAL)
 }
 
-func (u *utl) restoreInto(
-	ctx context.Context,
-	p datadir.Dirs,
-	r restoration,
-	plan bootstrap.Plan,
-	load importer,
-) error {
-	if r.bump > math.MaxInt64 {
-		return fmt.Errorf("a revision cannot be raised by %d", r.bump)
-	}
-	in, err := load(ctx, p, plan)
-	if err != nil {
-		return err
-	}
-	lg := u.logger()
-	// Use a revision of at least 2, because 1 would mean that no state, not even users, precedes the log.
-	plan.FirstRevision = max(in.Checkpoint.Revision, 2)
+// target describes the new member to package restore.
+func (u *utl) target(p datadir.Dirs, r restoration, plan bootstrap.Plan) restore.Target {
 	plan.Origin = r.origin
-	plan.Origin.Digest = in.Digest
-	// The section tells the member that no entry before its checkpoint has claimed a generation.
-	generation, err := new(state.GenerationStore).Section()
-	if err != nil {
-		return errors.Join(err, in.Discard())
+	return restore.Target{
+		FS: u.FS, Clock: u.Clock, Logger: u.logger(), Dirs: p, Plan: plan, StartRevision: r.start, Bump: int64(r.bump),
+		Keys: func(ctx context.Context, p datadir.Dirs) (_ *encryption.Keys, err error) {
+			u.keys, err = u.newKeys(ctx, p, true)
+			return u.keys, err
+		},
 	}
-	in.Checkpoint.Sections = append(in.Checkpoint.Sections, generation)
-	if r.bump > 0 {
-		latest := in.Checkpoint.ScheduledCompact
-		lg.Info("bumping latest revision", zap.Int64("latest-revision", latest-int64(r.bump)),
-			zap.Uint64("bump-amount", r.bump), zap.Int64("new-latest-revision", latest))
-		lg.Info("marking revision compacted", zap.Int64("revision", latest))
-	}
-	for _, m := range plan.Members {
-		lg.Info(
-			"added member",
-			zap.Stringer("cluster-id", plan.ClusterID),
-			zap.String("local-member-id", "0"),
-			zap.Stringer("added-peer-id", m.ID),
-			zap.Strings("added-peer-peer-urls", m.PeerURLs),
-			zap.Bool("added-peer-is-learner", false),
-		)
-	}
-	if err := errors.Join(in.Log.Close(), in.Commit(p.Checkpoints)); err != nil {
-		return err
-	}
-	if err := p.Guard(u.FS); err != nil {
-		return err
-	}
-	return u.createRaftLog(p, plan)
 }
 
-// checkAndImport imports a snapshot and verifies its digest concurrently, because both take about as long. If
-// the digest is wrong, it discards the imported state.
-func (u *utl) checkAndImport(
+// restoreContent builds a member from the contents of a database. The bytes argument is the approximate size,
+// which is used for the progress bar.
+func (u *utl) restoreContent(ctx context.Context, t restore.Target, c *etcddb.Content, bytes int64) error {
+	bar := u.showProgress(&t, bytes)
+	defer bar.end()
+	return restore.FromContent(ctx, t, c)
+}
+
+// restoreState builds a member from the state in a backup.
+func (u *utl) restoreState(ctx context.Context, t restore.Target, s *backup.State) error {
+	bar := u.showProgress(&t, s.Bytes())
+	defer bar.end()
+	return restore.FromState(ctx, t, s)
+}
+
+// showProgress adds a progress bar to a target. The bar is erased before the members are logged.
+func (u *utl) showProgress(t *restore.Target, bytes int64) *progress {
+	bar, converted := u.progress("restoring", bytes), t.Converted
+	t.Progress = bar.add
+	t.Converted = func() error {
+		bar.end()
+		if converted == nil {
+			return nil
+		}
+		return converted()
+	}
+	return bar
+}
+
+// restoreSnapshot converts a snapshot and verifies its digest concurrently, because both take about as long. If
+// the digest is wrong, the member is not completed.
+func (u *utl) restoreSnapshot(
 	ctx context.Context,
 	p datadir.Dirs,
 	file string,
 	r restoration,
 	plan bootstrap.Plan,
-) (in *transfer.Incoming, err error) {
+) error {
+	if r.bump > math.MaxInt64 {
+		return fmt.Errorf("a revision cannot be raised by %d", r.bump)
+	}
 	if err := u.hasDigest(file, r.skipHash); err != nil {
-		return nil, err
+		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -300,83 +289,23 @@ func (u *utl) checkAndImport(
 		}
 		digest <- err
 	}()
-	in, err = u.importSnapshot(ctx, p, file, r, plan)
-	if wrong := <-digest; wrong != nil { // a wrong digest also explains any import error
-		if in != nil {
-			wrong = errors.Join(wrong, in.Discard())
-		}
-		return nil, wrong
-	}
-	return in, err
+	awaitDigest := sync.OnceValue(func() error { return <-digest })
+	t := u.target(p, r, plan)
+	t.Converted = awaitDigest
+	err := u.restoreFile(ctx, t, file)
+	return cmp.Or(awaitDigest(), err) // a wrong digest also explains any other error
 }
 
-func (u *utl) importSnapshot(
-	ctx context.Context,
-	p datadir.Dirs,
-	file string,
-	r restoration,
-	plan bootstrap.Plan,
-) (*transfer.Incoming, error) {
+func (u *utl) restoreFile(ctx context.Context, t restore.Target, file string) error {
 	f, err := etcddb.Read(u.FS, file)
 	if errors.Is(err, etcddb.ErrNoDatabase) {
-		return nil, errors.New("invalid database")
+		return errors.New("invalid database")
 	}
 	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return u.importContent(ctx, p, &f.Content, u.sizeOf(file), r, plan)
-}
-
-// importContent builds the state of a new member from the contents of a database. The bytes argument is the
-// approximate size, which is used for the progress bar.
-func (u *utl) importContent(
-	ctx context.Context,
-	p datadir.Dirs,
-	c *etcddb.Content,
-	bytes int64,
-	r restoration,
-	plan bootstrap.Plan,
-) (*transfer.Incoming, error) {
-	if err := c.CheckVersions(config.Version); err != nil {
-		return nil, err
-	}
-	var err error
-	if err := u.FS.MkdirAll(p.Checkpoints); err != nil {
-		return nil, err
-	}
-	if u.keys, err = u.newKeys(ctx, p, true); err != nil {
-		return nil, err
-	}
-	if r.start > 0 {
-		c = new(startingAt(*c, r.start))
-	}
-	u.logger().Info("Trimming membership information from the backend...")
-	bar := u.progress("restoring", bytes)
-	defer bar.end()
-	return transfer.Import(ctx, transfer.Options{FS: u.FS, Keys: u.keys, StateDir: p.Member}, c, transfer.Edit{
-		Applied: base.Index(len(plan.Members)), Term: restoredTerm, Members: plan.Members, Bump: int64(r.bump),
-	}, bar.add)
-}
-
-// startingAt returns the content with its revision raised to the given one, and all earlier revisions marked as
-// compacted. It adds the same record as transfer.Edit.Bump. A bump would not do, because it counts from the last
-// record, which a compaction may have removed.
-func startingAt(c etcddb.Content, revision int64) etcddb.Content {
-	records := c.Records
-	c.ScheduledRev = revision
-	c.Records = func(yield func(base.Revision, bool, []byte) bool) error {
-		more := true
-		err := records(func(rev base.Revision, tombstone bool, payload []byte) bool {
-			more = yield(rev, tombstone, payload)
-			return more
-		})
-		if err == nil && more {
-			yield(base.Revision{Main: revision}, false, nil)
-		}
 		return err
 	}
-	return c
+	defer f.Close()
+	return u.restoreContent(ctx, t, &f.Content, u.sizeOf(file))
 }
 
 // hasDigest uses a snapshot's length to check that the file ends with a digest. If the skip argument is true,

@@ -349,7 +349,8 @@ func (g *Generation) began() Millis {
 	return slices.Min(times)
 }
 
-func (g *Generation) progress() Progress {
+// Progress returns a value that changes whenever the cluster of g writes to the repository.
+func (g *Generation) Progress() Progress {
 	p := Progress{Index: g.Newest.Index}
 	if g.Heartbeat != nil {
 		p.Heartbeats = g.Heartbeat.Count
@@ -363,7 +364,7 @@ func (g *Generation) silentSince(later *Generation) bool {
 		return false
 	}
 	found, ok := later.Description.Found[g.ID]
-	return ok && (g.progress() == found || g.Expired())
+	return ok && (g.Progress() == found || g.Expired())
 }
 
 // Expired reports whether a later generation has applied its retention policy to g, so that only bases remain.

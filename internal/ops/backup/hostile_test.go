@@ -58,7 +58,7 @@ func TestKeyInPlaceOfFileName(t *testing.T) {
 	member, restore, err := GenerateKeys(nil)
 	must(t, err)
 	for _, text := range [][]byte{member, restore} {
-		_, err := readKey(memfs.NewMem(), string(text))
+		_, err := readKeyFile(memfs.NewMem(), string(text))
 		if err == nil || strings.Contains(err.Error(), signerPrefix) || strings.Contains(err.Error(), "AGE-SECRET") {
 			t.Errorf("readKey returned %v, want an error that does not quote the key", err)
 		}

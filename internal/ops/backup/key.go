@@ -80,7 +80,11 @@ func GenerateKeys(previous *Key) (member, restore []byte, err error) {
 
 // ReadMemberKey reads a member key file. Errors never quote its content.
 func ReadMemberKey(fsys vfs.FS, name string) (*Key, error) {
-	k, err := readKey(fsys, name)
+	text, err := readKeyFile(fsys, name)
+	if err != nil {
+		return nil, err
+	}
+	k, err := parseKey(text, name)
 	switch {
 	case err != nil:
 		return nil, err
@@ -96,7 +100,24 @@ func ReadMemberKey(fsys vfs.FS, name string) (*Key, error) {
 
 // ReadRestoreKey reads a restore key file. Errors never quote its content.
 func ReadRestoreKey(fsys vfs.FS, name string) (*Key, error) {
-	k, err := readKey(fsys, name)
+	text, err := readKeyFile(fsys, name)
+	if err != nil {
+		return nil, err
+	}
+	return parseRestoreKey(text, name)
+}
+
+// ParseRestoreKey parses the content of a restore key file. Errors never quote the content.
+func ParseRestoreKey(content []byte) (*Key, error) {
+	if len(content) > maxKeyFileBytes {
+		return nil, fmt.Errorf("the key has %d bytes, which is too long for a restore key", len(content))
+	}
+	return parseRestoreKey(content, "the key")
+}
+
+// parseRestoreKey is like ParseRestoreKey, but its errors refer to the key by the given name.
+func parseRestoreKey(text []byte, name string) (*Key, error) {
+	k, err := parseKey(text, name)
 	switch {
 	case err != nil:
 		return nil, err
@@ -108,14 +129,15 @@ func ReadRestoreKey(fsys vfs.FS, name string) (*Key, error) {
 	return k, nil
 }
 
-func readKey(fsys vfs.FS, name string) (*Key, error) {
+func readKeyFile(fsys vfs.FS, name string) ([]byte, error) {
 	text, err := vfs.ReadFile(fsys, name, maxKeyFileBytes)
 	if err != nil && safetext.HideSecrets(name) != name {
 		return nil, errors.New("a key was given in place of a file name; give the name of the key file instead")
 	}
-	if err != nil {
-		return nil, err
-	}
+	return text, err
+}
+
+func parseKey(text []byte, name string) (*Key, error) {
 	k := &Key{}
 	for i, line := range bytes.Split(text, []byte("\n")) {
 		if err := k.parseLine(strings.TrimSpace(string(line))); err != nil {

@@ -55,8 +55,8 @@ func (s *State) Close() error {
 	return errors.Join(err, s.fs.RemoveAll(s.dir))
 }
 
-// temporaryFS returns a view of fsys that encrypts files with a new random key.
-func temporaryFS(fsys vfs.FS) encryption.FS {
+// TemporaryFS returns a view of fsys that encrypts files with a new random key, which exists only in memory.
+func TemporaryFS(fsys vfs.FS) encryption.FS {
 	key := encryption.DataKey{Number: 1}
 	_, _ = rand.Read(key.Secret[:]) // It never fails.
 	keys := &encryption.Keys{}
@@ -73,7 +73,7 @@ const maxAttempts = 10
 func (r *Repository) Open(ctx context.Context, p Point, fsys vfs.FS, dir string) (*State, error) {
 	var skipped []*DamagedError
 	for attempt := 1; ; attempt++ {
-		s := &State{Point: p, Skipped: skipped, fs: temporaryFS(fsys), dir: dir}
+		s := &State{Point: p, Skipped: skipped, fs: TemporaryFS(fsys), dir: dir}
 		err := r.open(ctx, s)
 		if err == nil {
 			return s, nil
@@ -125,7 +125,7 @@ func (r *Repository) open(ctx context.Context, s *State) error {
 		return err
 	}
 	s.Content.Applied, s.Content.AppliedTerm, s.Content.Records = at.Index, at.Term, s.records
-	return s.Compact(at.CompactRevision)
+	return s.Compact(ctx, at.CompactRevision)
 }
 
 // replayLogs copies the records up to the restore point to a temporary file, and updates the stores in s.Content.
@@ -250,7 +250,7 @@ func (s *State) records(yield func(base.Revision, bool, []byte) bool) error {
 
 // Compact drops the records from s.Content that a compaction at the given revision drops. The revision must not
 // exceed s.Point.Revision. Open has already applied the cluster's own compactions.
-func (s *State) Compact(revision int64) error {
+func (s *State) Compact(ctx context.Context, revision int64) error {
 	if revision <= s.Content.CompactRev {
 		return nil
 	}
@@ -275,9 +275,9 @@ func (s *State) Compact(revision int64) error {
 		if count == math.MaxUint32 {
 			failed = errors.New("the backup has too many records to compact")
 		}
-		return failed == nil
+		return failed == nil && ctx.Err() == nil
 	})
-	if err := errors.Join(err, failed); err != nil {
+	if err := errors.Join(err, failed, ctx.Err()); err != nil {
 		return err
 	}
 	kept := make([]uint64, count/64+1)

@@ -68,7 +68,7 @@ func TestCompactionIsRestored(t *testing.T) {
 	if s.Content.CompactRev != 25 {
 		t.Errorf("the restored compaction revision is %d, want 25", s.Content.CompactRev)
 	}
-	must(t, errors.Join(c.Compare(s), s.Compact(c.Revision()), c.Compare(s), s.TryRestore(t.Context())))
+	must(t, errors.Join(c.Compare(s), s.Compact(t.Context(), c.Revision()), c.Compare(s), s.TryRestore(t.Context())))
 }
 
 // TestChangesWithoutRevisions checks that two points at one revision can differ in their leases.

@@ -136,7 +136,7 @@ func (w *Writer) expireAncestor(ctx context.Context, g *Generation, own *Base, k
 		return err
 	}
 	newest := g.NewestBase().Position
-	h := Heartbeat{Count: g.progress().Heartbeats, Tip: newest, Current: newest.Time, Expired: true}
+	h := Heartbeat{Count: g.Progress().Heartbeats, Tip: newest, Current: newest.Time, Expired: true}
 	for _, b := range kept {
 		h.addBase(b)
 	}

@@ -31,7 +31,7 @@ func (r *Repository) Verify(ctx context.Context, id base.GenerationID, fsys vfs.
 	if g.Unverified {
 		return Checked{}, ErrKeyNeeded
 	}
-	v := &verifier{repo: r, files: temporaryFS(fsys), dir: dir, read: map[string]bool{}}
+	v := &verifier{repo: r, files: TemporaryFS(fsys), dir: dir, read: map[string]bool{}}
 	err = fsys.MkdirAll(dir)
 	if err == nil {
 		err = v.run(ctx, g)

@@ -159,7 +159,7 @@ func (r *Repository) describe(ctx context.Context, cfg WriterConfig) error {
 	}
 	for _, other := range c.Generations {
 		if other.ID != d.ID && other.Description != nil {
-			d.Found[other.ID] = other.progress()
+			d.Found[other.ID] = other.Progress()
 		}
 	}
 	return r.putHeader(ctx, path.Join(d.ID.String(), descriptionName), d)

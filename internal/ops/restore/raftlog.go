@@ -1,4 +1,4 @@
-package etcdutl
+package restore
 
 import (
 	"errors"
@@ -8,8 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
-	"keelson/internal/consensus/bootstrap"
-	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/encryption"
 	"keelson/internal/storage/wal"
 )
 
@@ -19,7 +18,8 @@ const restoredTerm = 1
 // createRaftLog writes the initial raft log of a restored member. As in etcd, entries 1 to N add the members,
 // and they are already committed and applied. The only difference is an extra field in the metadata. A mark
 // next to the checkpoint keeps the member from starting with a different log, such as an old one in --wal-dir.
-func (u *utl) createRaftLog(p datadir.Dirs, plan bootstrap.Plan) error {
+func (t Target) createRaftLog(keys *encryption.Keys) error {
+	plan := t.Plan
 	contexts, err := plan.FirstContexts()
 	if err != nil {
 		return err
@@ -49,7 +49,7 @@ func (u *utl) createRaftLog(p datadir.Dirs, plan bootstrap.Plan) error {
 	if metadata, err = wal.AppendOrigin(metadata, plan.Origin); err != nil {
 		return err
 	}
-	w, err := wal.Create(wal.Options{FS: u.FS, Keys: u.keys, Dir: p.WAL, Clock: u.Clock}, metadata)
+	w, err := wal.Create(wal.Options{FS: t.FS, Keys: keys, Dir: t.Dirs.WAL, Clock: t.Clock}, metadata)
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (u *utl) createRaftLog(p datadir.Dirs, plan bootstrap.Plan) error {
 	err = w.Append(&raftpb.HardState{Term: proto.Uint64(restoredTerm), Vote: &vote, Commit: &n}, entries, true)
 	if err == nil {
 		m, _ := w.Mark(base.Index(n)) // appended above
-		err = wal.WriteMark(u.FS, path.Join(p.Checkpoints, wal.MarkName), m, true)
+		err = wal.WriteMark(t.FS, path.Join(t.Dirs.Checkpoints, wal.MarkName), m, true)
 	}
 	if err == nil {
 		err = w.SaveSnapshot(base.Index(n), restoredTerm, conf)
