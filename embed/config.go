@@ -356,6 +356,9 @@ func (c *Config) parse() (cfg config.Config, notes []config.Note, err error) {
 		err = errors.New(strings.TrimSpace(out.Stderr))
 	case out.Fatal != nil:
 		err = errors.New(out.Fatal.Msg)
+	case cfg.Autopilot.Enabled():
+		err = errors.New("peers is not supported in an embedded member, because autopilot must be able to restart " +
+			"the member; use initial-cluster, or run the etcd program")
 	default:
 		err = out.Err
 	}

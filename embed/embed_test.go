@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"keelson/embed"
@@ -167,4 +168,18 @@ func memberConfig(t *testing.T, name string) *embed.Config {
 	c.AdvertisePeerUrls = c.ListenPeerUrls
 	c.InitialCluster = c.InitialClusterFromName(name)
 	return c
+}
+
+func TestPeersIsRejected(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "etcd.yaml")
+	if err := os.WriteFile(file, []byte("peers: http://127.0.0.1:2380\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cfg, err := embed.ConfigFromFile(file)
+	if err == nil {
+		err = cfg.Validate()
+	}
+	if want := "not supported in an embedded member"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("configuration with peers: got error %v, want %q", err, want)
+	}
 }

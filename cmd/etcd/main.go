@@ -39,6 +39,7 @@ func main() {
 		Args:     os.Args,
 		Environ:  os.Environ(),
 		PID:      os.Getpid(),
+		Hostname: os.Hostname,
 		Stdout:   os.Stdout,
 		Stderr:   os.Stderr,
 		Build:    config.Build{GitSHA: revision(), GoVersion: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH},

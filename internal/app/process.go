@@ -47,6 +47,8 @@ type System struct {
 	Stdout, Stderr io.Writer
 	Build          config.Build
 	ReadFile       func(name string) ([]byte, error)
+	// Hostname is passed on as config.Input.Hostname. May be nil.
+	Hostname func() (string, error)
 	// Signals installs handlers for SIGINT and SIGTERM. It is called once, when the member is
 	// ready. Before that a signal ends the process.
 	Signals func() <-chan syscall.Signal
@@ -103,7 +105,7 @@ func Main(ctx context.Context, sys System, start StartFunc) Exit {
 		return Exit{Code: sys.Proxy(ctx)}
 	}
 	cfg, out := config.Parse(config.Input{
-		Args: sys.Args[1:], Environ: sys.Environ, ReadFile: sys.ReadFile, Build: sys.Build,
+		Args: sys.Args[1:], Environ: sys.Environ, ReadFile: sys.ReadFile, Hostname: sys.Hostname, Build: sys.Build,
 	})
 	if out.Done {
 		out.Stderr = safetext.HideSecrets(out.Stderr)

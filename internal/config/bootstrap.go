@@ -17,8 +17,12 @@ func (c *Config) initialFromName() string {
 }
 
 // WantsDefaultHost reports whether an advertised URL should use the host's address instead of localhost. That
-// is the case if the URL has its default value and the member listens on all addresses.
+// is the case if the URL has its default value and the member listens on all addresses. Under autopilot, At
+// provides the address instead.
 func (c Config) WantsDefaultHost() bool {
+	if c.Autopilot.Enabled() {
+		return false
+	}
 	return onAllAddresses(c.Listen.Peer) && c.Advertise.Peer.String() == DefaultPeerURL ||
 		onAllAddresses(c.Listen.Client) && c.Advertise.Client.String() == DefaultClientURL
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // Config is the configuration of a member. Parse has already replaced zero values that stand for a default. A
-// Config does not change after Parse; UseDefaultHost returns a modified copy.
+// Config does not change after Parse; UseDefaultHost and At return modified copies.
 type Config struct {
 	Name    string
 	DataDir string // never empty
@@ -18,6 +18,7 @@ type Config struct {
 	Listen     Listen
 	Advertise  Advertise
 	Cluster    Cluster
+	Autopilot  Autopilot
 	Raft       Raft
 	Storage    Storage
 	Limits     Limits
@@ -87,6 +88,7 @@ type Backup struct {
 	Retention   time.Duration // how far back a point-in-time restore can go
 	Keep        int           // number of full backups to keep beyond Retention
 	Key         string        // path of the member key file
+	Identity    string        // path of the restore key file, with which autopilot decrypts backups
 	Plaintext   bool          // allows backups without Key to S3, or from an encrypted member
 }
 
@@ -388,6 +390,7 @@ func Default() Config {
 			PeerReadTimeout:  minPeerTimeout,
 			PeerWriteTimeout: minPeerTimeout,
 		},
+		Autopilot: Autopilot{RecoverMaxAge: defaultRecoverMaxAge},
 		Raft: Raft{
 			HeartbeatMs:            100,
 			ElectionMs:             1000,

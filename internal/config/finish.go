@@ -22,6 +22,9 @@ func (p *parser) finish() Outcome {
 		// etcd panics here with this exit code.
 		return Outcome{Done: true, Code: 2, Stderr: fmt.Sprintf("panic: unrecognized level: %q\n", c.Log.Level)}
 	}
+	if err := p.deriveForAutopilot(); err != nil {
+		return p.reject(err)
+	}
 	if err := p.validate(); err != nil {
 		return p.reject(err)
 	}
@@ -73,7 +76,8 @@ func (p *parser) raisePeerTimeouts() {
 // derive sets values that depend on other settings.
 func (p *parser) derive() {
 	c := &p.c
-	if !p.fromFile && p.given["listen-client-urls"] && !p.given["advertise-client-urls"] && !p.mayBeProxy() {
+	unadvertised := p.given["listen-client-urls"] && !p.given["advertise-client-urls"] && !c.Autopilot.Enabled()
+	if unadvertised && !p.fromFile && !p.mayBeProxy() {
 		c.Advertise.Client = nil
 	}
 	if p.fromFile && c.TLS.SelfSignedYears == 0 {
@@ -108,13 +112,19 @@ func (p *parser) spell(s setting) string {
 	return "--" + s.flagKey()
 }
 
-// fillDefaults replaces zero values that stand for a default.
-func (p *parser) fillDefaults() {
+// defaultDataDir names the data directory after the member, unless the operator chose one.
+func (p *parser) defaultDataDir() {
 	c := &p.c
 	if c.DataDir == "" {
 		c.DataDir = c.Name + ".etcd"
 		p.note(zap.WarnLevel, "'data-dir' was empty; using default", zap.String("data-dir", c.DataDir))
 	}
+}
+
+// fillDefaults replaces zero values that stand for a default.
+func (p *parser) fillDefaults() {
+	c := &p.c
+	p.defaultDataDir()
 	if c.Raft.SnapshotCount == 0 {
 		c.Raft.SnapshotCount = defaultSnapshotCount
 		p.note(zap.InfoLevel, "updating snapshot-count to default",

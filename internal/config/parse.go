@@ -20,6 +20,8 @@ type Input struct {
 	Args     []string // without the program's name
 	Environ  []string // "KEY=VALUE", as os.Environ returns them
 	ReadFile func(name string) ([]byte, error)
+	// Hostname returns the default member name under --peers. If it is nil, the name defaults to DefaultName.
+	Hostname func() (string, error)
 	Build    Build
 }
 
@@ -160,8 +162,8 @@ func shownValue(flag, value string) string {
 	switch flag {
 	case "discovery-password":
 		return hidden
-	case "encryption-key", "backup-url", "backup-key": // these take no secrets, but operators paste secrets by mistake
-		return hidden
+	case "encryption-key", "backup-url", "backup-key", "backup-identity":
+		return hidden // these take no secrets, but operators paste secrets by mistake
 	case "discovery-user":
 		user, _, hasPassword := strings.Cut(value, ":") // the syntax of etcdctl --user
 		if hasPassword {

@@ -22,7 +22,8 @@ func parse(args string, env []string, file string) (Config, Outcome) {
 			}
 			return []byte(file), nil
 		},
-		Build: Build{GitSHA: "abc1234", GoVersion: "go1.26", OS: "linux", Arch: "amd64"},
+		Hostname: func() (string, error) { return "host1", nil },
+		Build:    Build{GitSHA: "abc1234", GoVersion: "go1.26", OS: "linux", Arch: "amd64"},
 	})
 }
 

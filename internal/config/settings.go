@@ -1,5 +1,7 @@
 package config
 
+import "slices"
+
 // support describes the extent to which Keelson implements a setting.
 type support int
 
@@ -452,6 +454,29 @@ func tracingSettings(t *Tracing) []setting {
 
 // keelsonSettings returns the settings that etcd does not have.
 func keelsonSettings(c *Config) []setting {
+	return slices.Concat(autopilotSettings(&c.Autopilot), extensionSettings(c))
+}
+
+func autopilotSettings(a *Autopilot) []setting {
+	g := groupKeelson
+	return []setting{
+		{name: "peers", group: g, option: text(&a.Peers),
+			help: "Peer URLs of all 1, 3, 5 or 7 members, separated by commas, or file:PATH for a file that lists them " +
+				"and may change. Turns on autopilot: the members form the cluster, and rejoin it after losing a disk. " +
+				"The name then defaults to the host name, the member listens on all addresses, and it advertises the " +
+				"address at which it finds itself in the list."},
+		{name: "bootstrap-until", group: g, option: bootstrapPermit(a),
+			help: "With --peers, allow the members to create an empty cluster until this time (RFC 3339, at most 7 days " +
+				"ahead), or 'always'. Otherwise a new cluster waits for 'etcdctl cluster init'."},
+		{name: "recover-after", group: g, option: duration(&a.RecoverAfter),
+			help: "With --peers, recover from the remaining disks or from the backups once most disks have been empty " +
+				"for this long. A recovery can lose writes (0: never; otherwise at least 3m)."},
+		{name: "recover-max-age", group: g, option: duration(&a.RecoverMaxAge),
+			help: "With --recover-after, do not recover automatically if the backups stopped longer ago than this."},
+	}
+}
+
+func extensionSettings(c *Config) []setting {
 	e, b := &c.Encryption, &c.Backup
 	return []setting{
 		{
@@ -535,6 +560,9 @@ func keelsonSettings(c *Config) []setting {
 			help: "Member key file from 'etcdutl backup keygen', with which backups are encrypted and signed. It cannot " +
 				"decrypt them.",
 		},
+		{name: "backup-identity", group: groupKeelson, option: text(&b.Identity),
+			help: "Restore key file from 'etcdutl backup keygen'. With --peers, it lets the members restore encrypted " +
+				"backups automatically, and therefore also read them."},
 		{name: "backup-plaintext", group: groupKeelson, option: boolean(&b.Plaintext),
 			help: "Allow unencrypted, unsigned backups to S3, or from a member with --encryption-key."},
 		{name: "scrub-interval", group: groupKeelson, option: duration(&c.Scrub.Interval),

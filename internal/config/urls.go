@@ -27,8 +27,16 @@ func (us URLs) String() string { return strings.Join(us.Strings(), ",") }
 // ParseURLs is like ParseURLList, but removes duplicates.
 func ParseURLs(list []string) (URLs, error) {
 	us, err := ParseURLList(list)
-	return slices.CompactFunc(us, func(a, b url.URL) bool { return a.String() == b.String() }), err
+	return us.sorted(), err
 }
+
+// sorted sorts us in place and returns it without duplicates.
+func (us URLs) sorted() URLs {
+	slices.SortFunc(us, compareURLs)
+	return slices.CompactFunc(us, func(a, b url.URL) bool { return compareURLs(a, b) == 0 })
+}
+
+func compareURLs(a, b url.URL) int { return strings.Compare(a.String(), b.String()) }
 
 // ParseURLList parses URLs by etcd's rules and returns them sorted. The scheme must be http, https, unix or
 // unixs, and an http or https URL must have a host:port and no path.
@@ -57,7 +65,7 @@ func ParseURLList(list []string) (URLs, error) {
 		}
 		us = append(us, *u)
 	}
-	slices.SortFunc(us, func(a, b url.URL) int { return strings.Compare(a.String(), b.String()) })
+	slices.SortFunc(us, compareURLs)
 	return us, nil
 }
 
