@@ -26,6 +26,8 @@ type release struct {
 	version string    // Keelson's version
 	etcd    string    // the compatible version of etcd
 	time    time.Time // timestamp of every file in every package
+
+	onlyImages bool // skip the archives, the Debian packages and the checksums
 }
 
 func main() {
@@ -34,6 +36,7 @@ func main() {
 	flag.StringVar(&r.dist, "dist", "../../dist", "directory that holds the build output and receives the packages")
 	flag.StringVar(&r.version, "version", "", "version of Keelson")
 	flag.StringVar(&r.etcd, "etcd", "", "compatible version of etcd")
+	flag.BoolVar(&r.onlyImages, "only-images", false, "write only the container images")
 	flag.Parse()
 	seconds, err := strconv.ParseInt(os.Getenv("SOURCE_DATE_EPOCH"), 10, 64)
 	if err != nil {
@@ -66,6 +69,10 @@ func (r release) run() error {
 		platforms = append(platforms, platform{system, arch})
 	}
 	if err := r.writeLicenses(platforms); err != nil {
+		return err
+	}
+	if r.onlyImages {
+		_, err := r.images(platforms)
 		return err
 	}
 	var made []string
