@@ -67,7 +67,7 @@ func (c *cluster) checkShop(after string, want map[string]string) {
 			Metadata struct{ Generation int }
 			Status   struct{ ObservedGeneration, Replicas int }
 		}
-		text, err := c.request(http.MethodGet, deployments+"/web", "")
+		text, err := c.Request(http.MethodGet, deployments+"/web", "")
 		must(c.t, err)
 		must(c.t, json.Unmarshal(text, &d))
 		return d.Status.ObservedGeneration == d.Metadata.Generation && d.Status.Replicas == replicas
@@ -128,7 +128,7 @@ func TestTwoRestores(t *testing.T) {
 	const configMaps = "/api/v1/namespaces/default/configmaps"
 	create := func(name string) {
 		c.eventually("a ConfigMap is created", func() bool {
-			_, err := c.request(http.MethodPost, configMaps, named(name))
+			_, err := c.Request(http.MethodPost, configMaps, named(name))
 			return err == nil || c.exists(configMaps+"/"+name)
 		})
 	}
