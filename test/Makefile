@@ -10,7 +10,7 @@ N       ?= 20
 ALLOW   ?= 0
 
 .PHONY: help compat-long cluster-long cluster-control migration-long crash mutants conformance noisy-neighbor \
-	console-pages console-bench screenshots etcdref old-etcds
+	pods-long console-pages console-bench screenshots etcdref old-etcds
 
 help:
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "make -C test %-16s %s\n", $$1, $$2}' Makefile
@@ -39,6 +39,10 @@ conformance: ## Print the tables of docs/develop/transport-conformance.md
 
 noisy-neighbor: etcdref ## Measure how expensive requests affect an ordinary client; 20 minutes [ROW=gzip]
 	cd transport && KEELSON_ETCD_BIN=$(BIN)/etcdref go test -run '^$$' -bench 'Crowd/($(ROW))' -benchtime 1x -timeout 0 .
+
+pods-long: old-etcds ## Run every test of the Helm chart in real pods [RUN=regexp]
+	cd kubernetes/pods && KEELSON_REQUIRE_KUBERNETES=1 KEELSON_ETCD35_BIN=$(BIN)/etcd35 KEELSON_ETCD36_BIN=$(BIN)/etcd36 \
+	  go test -timeout 40m -run '$(value RUN)' -v . -pods.long
 
 console-pages: etcdref ## Test the console in Chromium and save a screenshot of every page in bin/screenshots
 	cd console && KEELSON_REQUIRE_CHROMIUM=1 KEELSON_ETCD_BIN=$(BIN)/etcdref KEELSON_SCREENSHOTS=$(BIN)/screenshots \

@@ -43,6 +43,7 @@ var allSuites = []suite{
 		args:    []string{"./test/cluster", "-run=^TestMigration"},
 		prepare: withEtcd(etcd35, etcd36, etcd37),
 	},
+	{name: "pods", dir: "test/kubernetes/pods", args: []string{"."}},
 	{name: "sim", args: []string{"./test/sim"}},
 	{name: "e2e", args: []string{"./test/e2e"}, prepare: withEtcd(etcd35, etcd36, etcd37)},
 	{name: "transport", dir: "test/transport", args: []string{"./..."}, prepare: withEtcd(etcd37)},
