@@ -16,6 +16,10 @@ const VersionHeader = "X-Keelson-Version"
 // StorageProblemHeader is present in a /readyz response only if the storage check failed. It holds the reason.
 const StorageProblemHeader = "X-Keelson-Storage-Problem"
 
+// AuthFileTrailer is the trailer of an AuthStatus response that says whether --auth-file is in force. It is absent
+// without that flag.
+const AuthFileTrailer = "X-Keelson-Auth-File-Bin"
+
 // These trailers of a Status response list the member's problems. Each has one value per problem, in
 // the same order.
 const (

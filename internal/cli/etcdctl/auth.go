@@ -4,13 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"keelson/internal/config"
 )
 
 // rootName is the name of the user and the role with all permissions.
@@ -66,18 +72,40 @@ func authStatusCommand(c *ctl) *cobra.Command {
 		"Shows whether authentication is enabled",
 		"auth status command does not accept any arguments",
 		func(ctx context.Context, client *clientv3.Client) error {
-			resp, err := client.AuthStatus(ctx)
-			return c.show(authStatusResult{(*pb.AuthStatusResponse)(resp)}, err)
+			remote := &authStatusClient{AuthClient: clientv3.RetryAuthClient(client)}
+			resp, err := clientv3.NewAuthFromAuthClient(remote, client).AuthStatus(ctx)
+			file := strings.Join(remote.trailer.Get(config.AuthFileTrailer), "")
+			return c.show(authStatusResult{(*pb.AuthStatusResponse)(resp), file}, err)
 		},
 	)
 }
 
-type authStatusResult struct{ resp *pb.AuthStatusResponse }
+// authStatusClient keeps the trailer of an AuthStatus response, which etcd's client discards.
+type authStatusClient struct {
+	pb.AuthClient
+	trailer metadata.MD
+}
+
+func (a *authStatusClient) AuthStatus(
+	ctx context.Context,
+	r *pb.AuthStatusRequest,
+	opts ...grpc.CallOption,
+) (*pb.AuthStatusResponse, error) {
+	return a.AuthClient.AuthStatus(ctx, r, append(slices.Clip(opts), grpc.Trailer(&a.trailer))...)
+}
+
+type authStatusResult struct {
+	resp *pb.AuthStatusResponse
+	file string // whether --auth-file is in force; empty if the member does not have the flag
+}
 
 func (a authStatusResult) value() any { return a.resp }
 
 func (a authStatusResult) simple(w *simpleWriter) {
 	w.printf("Authentication Status: %v\nAuthRevision: %d\n", a.resp.Enabled, a.resp.AuthRevision)
+	if a.file != "" {
+		w.printf("File: %s\n", a.file)
+	}
 }
 
 // changeResult is the result of changing a user or a role: a confirmation message and the server's response.
