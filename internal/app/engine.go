@@ -81,6 +81,9 @@ func (n *Node) buildGRPC() {
 	if interval, timeout := n.cfg.GRPC.KeepAliveInterval, n.cfg.GRPC.KeepAliveTimeout; interval > 0 && timeout > 0 {
 		c.KeepAliveInterval, c.KeepAliveTimeout = interval, timeout
 	}
+	if file := n.member.AuthFile; file != nil {
+		deps.AuthFile = file
+	}
 	if n.tracing != nil {
 		deps.Tracer = tracer{n.tracing}
 	}

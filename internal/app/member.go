@@ -34,6 +34,7 @@ import (
 	"keelson/internal/server"
 	"keelson/internal/server/admission"
 	"keelson/internal/server/authsvc"
+	"keelson/internal/server/authsync"
 	"keelson/internal/server/autocompact"
 	"keelson/internal/server/checkpointer"
 	"keelson/internal/server/closure"
@@ -123,8 +124,9 @@ type Member struct {
 	calls    *peerapi.Calls    // this member's requests to Keelson's own peer endpoints
 	verifier *peerapi.Verifier // verifies requests from other members
 
-	ended      chan error    // see Ended
-	stopping   chan struct{} // closed by Stop
+	ready      <-chan struct{} // see Ready
+	ended      chan error      // see Ended
+	stopping   chan struct{}   // closed by Stop
 	background sync.WaitGroup
 
 	Closed     closure.Set    // the reasons why the member serves no clients
@@ -133,6 +135,7 @@ type Member struct {
 	Conversion *reencrypt.Manager
 	Backups    *scheduler.Manager
 	Scrub      *scrub.Manager
+	AuthFile   *authsync.Syncer // nil without --auth-file
 }
 
 // StartMember recovers or bootstraps a member and starts it. Election and registration happen in
@@ -232,6 +235,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	m.hub.Start()
 	m.replica.Start()
 	m.Server.Start()
+	m.startAuthFile()
 	ctx = m.untilStopped()
 	m.background.Go(func() { m.Memory.Run(ctx) })
 	m.runEncryption(ctx)

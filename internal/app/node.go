@@ -148,7 +148,7 @@ func (n *Node) awaitReady() bool {
 	otherGeneration := n.member.Server.Health.OtherGeneration()
 	for {
 		select {
-		case <-n.member.Server.Ready():
+		case <-n.member.Ready():
 			return true
 		case <-otherGeneration:
 			stopProbes, otherGeneration = n.serveProbesOnly(), nil

@@ -108,6 +108,9 @@ func (m *Member) withExtensions(h http.Handler) http.Handler {
 	if m.cfg.Scrub.Digests > 0 {
 		h = route(peerapi.DigestsPath, v.Guard(peerapi.DigestsHandler(local)), h)
 	}
+	if m.AuthFile != nil {
+		h = route(peerapi.AuthFilePath, v.Guard(peerapi.AuthFileHandler(m.AuthFile.Report)), h)
+	}
 	if m.cfg.Scrub.SelfRepair {
 		h = route(peerapi.RecordsPath, v.Guard(peerapi.RecordsHandler(local, m.out.Logger)), h)
 		h = route(repair.Path, v.Hide(m.NewRepairLeader()), h)

@@ -352,6 +352,9 @@ func stoppedItself(m Running, cfg config.Config, out Outside) error {
 	switch {
 	case errors.As(err, new(listenerError)):
 		lg.Fatal("listener failed", zap.Error(err))
+	case errors.As(err, new(rootPasswordError)):
+		// The scripts that set this variable empty the data directory when they see a fatal line.
+		lg.Error("this member cannot continue", zap.Error(err))
 	case err != nil && !errors.Is(err, repair.ErrRestart) && !waitsForSpace(err, cfg, out):
 		lg.Fatal("this member cannot continue", zap.Error(err))
 	}

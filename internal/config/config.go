@@ -298,6 +298,9 @@ type Auth struct {
 	BcryptCost   uint
 	// File is the file that declares users and roles (see package authfile), or "" if there is none.
 	File string
+	// RootPasswordVariable names the environment variable that holds a root password for the scripts of Bitnami's
+	// image, or is empty if there is none. The password itself is never used.
+	RootPasswordVariable string
 }
 
 // Discovery holds the settings for finding the members of a new cluster.

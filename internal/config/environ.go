@@ -74,6 +74,17 @@ func (p *parser) noteOverriddenByFile() {
 	}
 }
 
+// findRootPassword sets Auth.RootPasswordVariable. A configuration file does not hide these variables, because they
+// show that the operator expects authentication to be on.
+func (p *parser) findRootPassword() {
+	for _, name := range []string{"ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"} {
+		if getenv(p.in.Environ, name) != "" {
+			p.c.Auth.RootPasswordVariable = name
+			return
+		}
+	}
+}
+
 // NameVariables adds to err the environment variables from which any of the given flags got their
 // values, so that the operator can find a setting that is not on the command line. Only flags that
 // etcd does not have are considered. It returns nil if err is nil.

@@ -14,6 +14,7 @@ func (p *parser) finish() Outcome {
 	p.deprecations()
 	p.raisePeerTimeouts()
 	p.derive()
+	p.findRootPassword()
 
 	if err := checkLog(&c.Log); err != nil {
 		return p.reject(err)

@@ -142,6 +142,12 @@ const (
 	ReasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
 )
 
+// The errors of --auth-file, which etcd does not have.
+var (
+	ErrAuthBeingSetUp = &Error{Unavailable, "etcdserver: authentication is being set up"}
+	ErrAuthSetByFile  = &Error{FailedPrecondition, "etcdserver: authentication is set by --auth-file"}
+)
+
 // All returns the table of predefined errors. Tests check that it is complete and has no duplicates.
 func All() []*Error {
 	return []*Error{
@@ -219,6 +225,8 @@ func All() []*Error {
 		ErrStreamFilter,
 		ErrRawCanceled,
 		ErrRawDeadline,
+		ErrAuthBeingSetUp,
+		ErrAuthSetByFile,
 	}
 }
 

@@ -28,7 +28,7 @@ func TestOfficialClientKnowsEveryText(t *testing.T) {
 		ErrPasswordNotAllowed: true, ErrVerifyOnlyKey: true, ErrPasswordTooLong: true,
 		ErrProposalDropped: true, ErrNotPrimaryLessor: true, ErrTransferTooLong: true,
 		ErrUnknownMethod: true, ErrStreamSort: true, ErrStreamFilter: true,
-		ErrRawCanceled: true, ErrRawDeadline: true,
+		ErrRawCanceled: true, ErrRawDeadline: true, ErrAuthBeingSetUp: true, ErrAuthSetByFile: true,
 	}
 	for _, e := range All() {
 		_, known := rpctypes.Error(status.Error(2, e.Text)).(rpctypes.EtcdError)

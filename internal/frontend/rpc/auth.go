@@ -4,9 +4,12 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base/wire"
+	"keelson/internal/config"
 	"keelson/internal/state"
 )
 
@@ -64,6 +67,29 @@ func registerAuth(s *service, a Auth) {
 		func(h *pb.ResponseHeader, _ *state.AuthResult) any {
 			return &pb.AuthRoleRevokePermissionResponse{Header: h}
 		})
+}
+
+// authWithFile is the Auth service of a member that runs with --auth-file.
+type authWithFile struct {
+	Auth
+	file AuthFile
+}
+
+// AuthRequest rejects AuthDisable, and adds the file's status to AuthStatus as a trailer, which etcd's clients ignore.
+func (a authWithFile) AuthRequest(
+	ctx context.Context,
+	kind wire.Kind,
+	r proto.Message,
+) (*pb.ResponseHeader, *state.AuthResult, error) {
+	if kind == wire.KindAuthDisable {
+		return nil, nil, a.file.RejectDisable(ctx)
+	}
+	header, result, err := a.Auth.AuthRequest(ctx, kind, r)
+	if err == nil && kind == wire.KindAuthStatus {
+		trailer := metadata.Pairs(config.AuthFileTrailer, a.file.Describe(ctx))
+		_ = grpc.SetTrailer(ctx, trailer) // fails only if the call has ended
+	}
+	return header, result, err
 }
 
 func authMethod[Req any, P interface {

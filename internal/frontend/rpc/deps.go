@@ -44,6 +44,8 @@ type Deps struct {
 	Slow        SlowLog
 	// Closed holds the reasons to reject all clients. It may be nil.
 	Closed *closure.Set
+	// AuthFile is nil without --auth-file.
+	AuthFile AuthFile
 	// Guard recovers panics in read-only reporting methods and in the logging of slow calls. It may be nil.
 	Guard *lifecycle.Guard
 	// User returns the name of a call's user, or "" if there is none. It is called once for each
@@ -172,6 +174,14 @@ type Auth interface {
 	Authenticate(context.Context, *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error)
 	// AuthRequest serves all other requests. It may change r.
 	AuthRequest(ctx context.Context, kind wire.Kind, r proto.Message) (*pb.ResponseHeader, *state.AuthResult, error)
+}
+
+// AuthFile is the file that declares users and roles. Each ctx identifies the client.
+type AuthFile interface {
+	// RejectDisable returns the error for a request to disable authentication.
+	RejectDisable(ctx context.Context) error
+	// Describe says whether the file is in force.
+	Describe(ctx context.Context) string
 }
 
 // Info reports the state of this member. Its methods never block.

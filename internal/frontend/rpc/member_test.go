@@ -30,6 +30,7 @@ import (
 	"keelson/internal/base/wire"
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/server/caller"
+	"keelson/internal/server/closure"
 	"keelson/internal/state"
 )
 
@@ -39,6 +40,8 @@ const maxRequestBytes = 1572864
 // fakeMember is a server that records the calls and returns what the test has set. It is healthy by
 // default.
 type fakeMember struct {
+	closed closure.Set
+
 	largestRenewal atomic.Int64 // the most leases in one call of LeaseRenewAll
 
 	mu       sync.Mutex
@@ -468,6 +471,7 @@ func (m *fakeMember) deps(o Observer) Deps {
 		Slow:        m.slow,
 		Tracer:      m.tracer,
 		Guard:       m.guard,
+		Closed:      &m.closed,
 	}
 }
 

@@ -101,6 +101,9 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 	local.register(t, s)
 
 	s = newService(g, hot.slow, "etcdserverpb.Auth")
+	if d.AuthFile != nil {
+		d.Auth = authWithFile{d.Auth, d.AuthFile}
+	}
 	registerAuth(s, d.Auth)
 	local.register(t, s)
 

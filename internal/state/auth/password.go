@@ -28,6 +28,9 @@ func Cost(requested uint) (cost int, ok bool) {
 	return int(requested), true
 }
 
+// PasswordMatches reports whether a hash from View.PasswordHash belongs to a password. It takes as long as hashing.
+func PasswordMatches(hash, password string) bool { return passwordMatches([]byte(hash), password) }
+
 func passwordMatches(hash []byte, password string) bool {
 	return bcrypt.CompareHashAndPassword(hash, []byte(password)) == nil
 }

@@ -126,6 +126,12 @@ func (v *View) PasswordHash(user string) (hash string, exists bool) {
 	return string(u.Password), true
 }
 
+// IsPasswordless reports whether a user exists and was created with NoPassword, which cannot be changed later.
+func (v *View) IsPasswordless(user string) bool {
+	u, ok := v.users[user]
+	return ok && u.GetOptions().GetNoPassword()
+}
+
 // hashOf returns the hash of a user's password. If there is none, it returns the error to report along
 // with a substitute hash, preferably root's, so that the comparison takes equally long.
 func (v *View) hashOf(user string) (hash []byte, rejection error) {

@@ -30,9 +30,10 @@ type Host struct {
 	TLS    *tlsconf.Side // the client port's TLS settings; may be nil
 }
 
-// isOpen reports whether clients can connect without any credentials.
+// isOpen reports whether clients can connect without any credentials. With --auth-file they never can, because
+// they are rejected while authentication is off.
 func (h *Host) isOpen() bool {
-	return !h.Config.ClientsAreRestricted() && !h.Calls.Auth.View().Enabled()
+	return h.Config.Auth.File == "" && !h.Config.ClientsAreRestricted() && !h.Calls.Auth.View().Enabled()
 }
 
 // Check returns an error if the console would be reachable over the network without authentication.
