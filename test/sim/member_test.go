@@ -55,6 +55,8 @@ type node struct {
 	keys    string        // --encryption-key
 	keyAge  time.Duration // --encryption-rotation
 
+	rejectPath string // the peer port fails requests for this path
+
 	noRepair bool // --self-repair=false
 	restarts bool // the test restarts the member after repair.ErrRestart
 
@@ -211,13 +213,24 @@ func (b *node) start(ctx context.Context) error {
 	}
 	l.host = b.c.net.listen(b.place)
 	l.server = &http.Server{
-		Handler:  httpserver.LimitStalls(l.PeerHandler(), clock.Real{}, peerPatience),
+		Handler:  httpserver.LimitStalls(rejecting(b.rejectPath, l.PeerHandler()), clock.Real{}, peerPatience),
 		ErrorLog: log.New(io.Discard, "", 0),
 	}
 	b.process.Store(l)
 	b.c.ending.Go(func() { _ = l.server.Serve(l.host) })
 	b.c.ending.Go(func() { b.watch(l) })
 	return nil
+}
+
+// rejecting returns a handler that fails requests for one path, and passes on all others.
+func rejecting(path string, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == path {
+			http.Error(w, "injected failure", http.StatusInternalServerError)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // startInBackgroundLocked starts the member in a new goroutine, for cases where startup may fail or may include a
