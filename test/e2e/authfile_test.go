@@ -142,7 +142,7 @@ func wantCtl(t *testing.T, m *harness.Member, args, want string) {
 	}
 }
 
-// TestAuthFileLeavesNoGap tries anonymous puts during a first start, a join and restores.
+// TestAuthFileLeavesNoGap tries anonymous puts while a member bootstraps, joins, or starts after a restore.
 func TestAuthFileLeavesNoGap(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

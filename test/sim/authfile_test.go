@@ -36,7 +36,8 @@ var (
 	// secondUsers differs from firstUsers by every kind of change.
 	secondUsers = usersFile{
 		text: `{prune: true, roles: {app: [{permission: write, key: b}], new: []},
-			users: {root: {roles: [root]}, ann: {password-file: password, roles: [new]}, bob: {password-file: password}}}`,
+			users: {root: {roles: [root]}, ann: {password-file: password, roles: [new]},
+			bob: {password-file: password}}}`,
 		password: "two",
 		stored:   `ann[new] bob[] root[root] app[WRITE b] new[]`,
 	}
@@ -118,7 +119,8 @@ func (s authScenario) wantStored(f usersFile, b *node) {
 	s.t.Helper()
 	v := b.users()
 	if got, err := storedUsers(v), v.CheckPassword("ann", f.password); got != f.stored || err != nil {
-		s.t.Fatalf("%s has %q, and the password %q gives %v; want %q and no error", b.name, got, f.password, err, f.stored)
+		s.t.Fatalf("%s has %q, and the password %q gives %v; want %q and no error",
+			b.name, got, f.password, err, f.stored)
 	}
 }
 
@@ -127,7 +129,8 @@ func (s authScenario) awaitInForce(f usersFile, nodes ...*node) {
 	s.t.Helper()
 	for _, b := range nodes {
 		s.c.must("the file to be in force on "+b.name, func() bool {
-			return b.isOpen() && b.process.Load().AuthFile.InForce() && b.users().CheckPassword("ann", f.password) == nil
+			return b.isOpen() && b.process.Load().AuthFile.InForce() &&
+				b.users().CheckPassword("ann", f.password) == nil
 		})
 		s.wantStored(f, b)
 	}
@@ -145,7 +148,8 @@ func (s authScenario) wantNoChange(b *node, revision uint64) {
 	s.t.Helper()
 	passTime(s.t.Context(), 12*time.Second)
 	if got := b.users().Revision(); got != revision {
-		s.t.Fatalf("the auth revision is %d, want it to stay at %d; the store has %s", got, revision, storedUsers(b.users()))
+		s.t.Fatalf("the auth revision is %d, want it to stay at %d; the store has %s",
+			got, revision, storedUsers(b.users()))
 	}
 }
 

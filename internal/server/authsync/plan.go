@@ -145,7 +145,8 @@ func (p *planner) user(u authfile.User) {
 	switch {
 	case !exists:
 		options := &authpb.UserAddOptions{NoPassword: u.Password == ""}
-		p.add(addUsers, wire.KindAuthUserAdd, &pb.AuthUserAddRequest{Name: u.Name, Password: u.Password, Options: options},
+		p.add(addUsers, wire.KindAuthUserAdd,
+			&pb.AuthUserAddRequest{Name: u.Name, Password: u.Password, Options: options},
 			fmt.Sprintf("add user %q", u.Name))
 	case u.Password != "" && !p.matches(u.Name, hash, u.Password):
 		p.add(addUsers, wire.KindAuthUserChangePassword,

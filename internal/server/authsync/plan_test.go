@@ -60,7 +60,8 @@ func run(t *testing.T, f *authfile.File, s *auth.Store, limit int) int {
 		}
 		// Syncer.apply relies on this.
 		if s.View().Revision() != before.Revision()+1 && (before.Enabled() || i != len(steps)-1) {
-			t.Fatalf("%s: the revision went from %d to %d, want one more", st.text, before.Revision(), s.View().Revision())
+			t.Fatalf("%s: the revision went from %d to %d, want one more",
+				st.text, before.Revision(), s.View().Revision())
 		}
 	}
 	return len(steps)
