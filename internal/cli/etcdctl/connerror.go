@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"path"
 	"strings"
 	"syscall"
 	"time"
@@ -21,6 +22,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"keelson/internal/base/safetext"
 	"keelson/internal/config"
 )
 
@@ -117,8 +119,8 @@ func (c *ctl) cause(ctx context.Context, settings *tls.Config, endpoint string) 
 	return "the server does not speak HTTP/2 without TLS; try https://" + address
 }
 
-// storageCause returns the storage failure that makes a member close gRPC connections, as reported by its
-// /readyz endpoint. It returns "" if the storage check passes or the endpoint cannot be read.
+// storageCause returns the reason why a member closes gRPC connections, as reported by its /readyz endpoint: its
+// storage has failed, or it is waiting for its peers. It returns "" if there is none or the endpoint cannot be read.
 func (c *ctl) storageCause(ctx context.Context, settings *tls.Config, endpoint string) string {
 	conn, _ := c.connectTo(ctx, settings, endpoint, "http/1.1")
 	if conn == nil {
@@ -134,7 +136,7 @@ func (c *ctl) storageCause(ctx context.Context, settings *tls.Config, endpoint s
 		return ""
 	}
 	defer resp.Body.Close()
-	return resp.Header.Get(config.StorageProblemHeader)
+	return safetext.Escape(resp.Header.Get(config.StorageProblemHeader))
 }
 
 // connectTo dials an endpoint and, if it uses TLS, performs the handshake with the given ALPN protocol. On
@@ -169,22 +171,33 @@ func (c *ctl) connectTo(ctx context.Context, settings *tls.Config, endpoint, pro
 
 // dialTarget parses an endpoint like clientv3.
 func dialTarget(endpoint string, settings *tls.Config) (network, address, host string, secure bool) {
-	scheme, rest, found := strings.Cut(endpoint, "://")
+	scheme, rest, _ := strings.Cut(endpoint, ":")
 	switch {
-	case !found:
-		scheme, rest = "", endpoint
-	case strings.HasPrefix(scheme, "unix"):
-		return "unix", rest, "localhost", scheme == "unixs"
-	default:
-		if u, err := url.Parse(endpoint); err == nil {
-			rest = u.Host
-		}
+	case scheme == "unix" || scheme == "unixs":
+		socket := strings.TrimPrefix(rest, "//")
+		return "unix", socket, withoutPort(path.Base(socket)), scheme == "unixs" || settings != nil
+	case !strings.HasPrefix(rest, "//"):
+		return "tcp", endpoint, withoutPort(endpoint), settings != nil
 	}
-	host, _, err := net.SplitHostPort(rest)
+	address = urlHost(endpoint)
+	return "tcp", address, withoutPort(address), scheme == "https"
+}
+
+// urlHost returns the host and port of a URL, or the whole text if it is not a URL.
+func urlHost(text string) string {
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" {
+		return text
+	}
+	return u.Host
+}
+
+func withoutPort(address string) string {
+	host, _, err := net.SplitHostPort(address)
 	if err != nil {
-		host = rest
+		return address
 	}
-	return "tcp", rest, host, scheme == "https" || scheme == "" && settings != nil
+	return host
 }
 
 func dialCause(err error) string {

@@ -13,6 +13,7 @@ const (
 	exitInput       = 3   // invalid input on stdin
 	exitUnsupported = 4   // unsupported value of a flag
 	exitInterrupted = 5   // the server canceled a watch, or a snapshot could not be saved
+	exitExists      = 6   // cluster init or cluster recover found a cluster that it did not create
 	exitArguments   = 128 // wrong arguments, unusable TLS files
 )
 

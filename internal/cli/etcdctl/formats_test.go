@@ -57,6 +57,9 @@ var formatMatrix = []struct{ formats, line string }{
 	{"fixed", "console --at http://m1:2381"},
 	{"sjft", "encryption status"},
 	{"sjft", "encryption rotate"},
+	{"sjt", "cluster status"},
+	{"sj", "cluster init"},
+	{"sj", "cluster recover --yes"},
 	{"sjft", "scrub status"},
 	{"sjft", "scrub now"},
 	{"fixed", "compaction 5"},
@@ -74,6 +77,7 @@ var formatMatrix = []struct{ formats, line string }{
 	{"sj", "history alpha"},
 	{"fixed", "backup list --url none"}, // rejected because the URL is invalid
 	{"any", "backup"},
+	{"any", "cluster"},
 	{"any", "version"},
 	{"any", "completion bash"},
 	{"any", "options"},
@@ -100,6 +104,7 @@ func TestFormatMatrix(t *testing.T) {
 			Stdout:      &triggerBuffer{trigger: func() { interrupts <- struct{}{} }},
 			Stderr:      &errOut,
 			Clock:       frozenClock{},
+			Dial:        newFakePeers(t, "demo status open", "demo init accepted", "demo recover confirmed").dial,
 			DialOptions: fake.dialOptions(),
 			Interrupts:  func() <-chan struct{} { return interrupts },
 		})

@@ -43,7 +43,8 @@ type Process struct {
 	HTTP http.RoundTripper
 	// LogGRPC sets the destination of gRPC's log. It is called at most once, before the first connection.
 	LogGRPC func(w io.Writer)
-	// Dial connects to an endpoint to diagnose why a call got no response. It may be nil.
+	// Dial connects to an endpoint without gRPC: for the cluster commands, and to diagnose why a call got no
+	// response. It may be nil, in which case those commands fail and there is no diagnosis.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// DialOptions are added to every gRPC connection.
 	DialOptions []grpc.DialOption

@@ -18,6 +18,7 @@ type progressBar struct {
 	w       io.Writer
 	clock   clock.Clock
 	width   func() int // columns of the terminal, nil when there is none
+	unit    string
 	total   int
 	current func() int // called by the drawing goroutine and by finish
 	start   time.Time
@@ -32,8 +33,13 @@ const (
 
 // startBar starts drawing a progress bar. The caller must call the bar's finish method when done.
 func (c *ctl) startBar(total int, current func() int) *progressBar {
+	return startBarIn(c, "p", total, current)
+}
+
+// startBarIn is like startBar, for a speed in the given unit per second.
+func startBarIn(c *ctl, unit string, total int, current func() int) *progressBar {
 	b := &progressBar{
-		w: c.Stderr, clock: c.Clock, width: c.StderrWidth, total: total, current: current,
+		w: c.Stderr, clock: c.Clock, width: c.StderrWidth, unit: unit, total: total, current: current,
 		start: c.Clock.Now(), stop: make(chan struct{}), stopped: make(chan struct{}),
 	}
 	go b.draw()
@@ -75,7 +81,7 @@ func (b *progressBar) line() string {
 		speed = fmt.Sprintf("%.0f", float64(done)/elapsed.Seconds())
 	}
 	left := fmt.Sprintf("%d / %d [", done, b.total)
-	right := fmt.Sprintf("] %.2f%% %s p/s", 100*float64(done)/float64(b.total), speed)
+	right := fmt.Sprintf("] %.2f%% %s %s/s", 100*float64(done)/float64(b.total), speed, b.unit)
 	width := barDefaultWidth
 	if b.width != nil {
 		width = b.width()

@@ -59,6 +59,7 @@ func rootCommand(c *ctl) *cobra.Command {
 		watchCommand(c), compactionCommand(c), leaseCommand(c), undoCommand(c), historyCommand(c))
 	add(
 		groupCluster,
+		clusterCommand(c),
 		memberCommand(c),
 		endpointCommand(c),
 		alarmCommand(c),
