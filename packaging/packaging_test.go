@@ -100,6 +100,9 @@ func TestUnit(t *testing.T) {
 	if c.Name != "m1" || c.DataDir != "/var/lib/"+u["Service/StateDirectory"][0] {
 		t.Errorf("the file configures member %q in %q", c.Name, c.DataDir)
 	}
+	if mounts := strings.Join(u["Unit/RequiresMountsFor"], " "); !slices.Contains(strings.Fields(mounts), c.DataDir) {
+		t.Errorf("RequiresMountsFor is %q, want it to include the data directory %s", mounts, c.DataDir)
+	}
 	// The member listens on loopback only, so the file works unchanged on every machine.
 	for _, at := range slices.Concat(c.Listen.Peer, c.Listen.Client, c.Listen.Metrics) {
 		if !strings.HasPrefix(at.Host, "127.0.0.1:") {
