@@ -151,3 +151,45 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a damaged file ({{ $labels.kind }}) could not be repaired"
           action: Replace the member instead of restarting it. Run `etcdctl scrub status` to see which file is damaged.
+      - alert: EtcdMemberWaiting
+        expr: keelson_autopilot_state{job="etcd", state="waiting"} == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has been waiting to start or join a cluster for ten minutes"
+          action: Run `etcdctl cluster status` to see what it is waiting for.
+      - alert: EtcdClusterRecovered
+        # The second part covers a member that recovered before Prometheus first saw its counter.
+        expr: >-
+          increase(keelson_autopilot_actions_total{job="etcd", action=~"recover|restore"}[1h]) > 0
+          or (keelson_autopilot_actions_total{job="etcd", action=~"recover|restore"} > 0
+          unless last_over_time(keelson_autopilot_actions_total[1d] offset 1h))
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} rebuilt the cluster ({{ $labels.action }}), so recent writes may be lost"
+          action: Check the member's log for how recent the data is, and find out why the disks were lost.
+      - alert: EtcdBootstrapPermitted
+        # Aggregating keeps a restart of one member from resetting the day.
+        expr: max by (job) (keelson_autopilot_may_bootstrap{job="etcd"}) == 1
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: the members have been allowed to create an empty cluster for a day
+          action: If all disks were lost, the cluster could come back empty. Set --bootstrap-until (bootstrapUntil in the Helm chart) to never, and restart the members.
+      - alert: EtcdNoFailureTolerance
+        # A cluster of one never tolerates a failure, so it is left out.
+        expr: >-
+          max by (job) (keelson_autopilot_failure_tolerance{job="etcd"}) < 1
+          and count by (job) (up{job="etcd"}) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: the cluster would stop if one more member failed
+          action: Run `etcdctl cluster status` to see which members are unhealthy. Do not restart the others.
+      - alert: EtcdAuthFileNotInForce
+        expr: keelson_auth_file_in_force{job="etcd"} == 0
+        for: 15m # members have different files during a rollout
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the users and roles in --auth-file have not been applied"
+          action: Run `etcdctl auth status` to find the cause.

@@ -204,3 +204,83 @@ tests:
             exp_annotations:
               summary: "m1 has data that differs from 2 other members"
               action: Clients may read incorrect data unless the affected member has stopped serving. See "Members that differ" in docs/operate/maintenance.md.
+  - name: a member waits, and another cannot apply its users file
+    interval: 1m
+    input_series:
+      - {series: 'keelson_autopilot_state{job="etcd", instance="m1", state="waiting"}', values: '0x4 1x20'}
+      - {series: 'keelson_autopilot_state{job="etcd", instance="m2", state="waiting"}', values: '1x4 0x20'}
+      - {series: 'keelson_auth_file_in_force{job="etcd", instance="m2"}', values: '1x4 0x20'}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: EtcdMemberWaiting}
+      - eval_time: 15m
+        alertname: EtcdMemberWaiting
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd, instance: m1, state: waiting}
+            exp_annotations:
+              summary: "m1 has been waiting to start or join a cluster for ten minutes"
+              action: Run `etcdctl cluster status` to see what it is waiting for.
+      - {eval_time: 19m, alertname: EtcdAuthFileNotInForce}
+      - eval_time: 20m
+        alertname: EtcdAuthFileNotInForce
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: m2}
+            exp_annotations:
+              summary: "m2: the users and roles in --auth-file have not been applied"
+              action: Run `etcdctl auth status` to find the cause.
+  - name: recoveries, one of which happens before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'keelson_autopilot_actions_total{job="etcd", instance="m1", action="recover"}', values: '0x9 1x80'}
+      - {series: 'keelson_autopilot_actions_total{job="etcd", instance="m2", action="restore"}', values: '_x10 1x80'}
+      - {series: 'keelson_autopilot_actions_total{job="etcd", instance="m3", action="promote"}', values: '0+1x90'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: EtcdClusterRecovered}
+      - eval_time: 11m
+        alertname: EtcdClusterRecovered
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd, instance: m1, action: recover}
+            exp_annotations:
+              summary: "m1 rebuilt the cluster (recover), so recent writes may be lost"
+              action: Check the member's log for how recent the data is, and find out why the disks were lost.
+          - exp_labels: {severity: critical, job: etcd, instance: m2, action: restore}
+            exp_annotations:
+              summary: "m2 rebuilt the cluster (restore), so recent writes may be lost"
+              action: Check the member's log for how recent the data is, and find out why the disks were lost.
+      - {eval_time: 75m, alertname: EtcdClusterRecovered}
+  - name: a permit outlasts the restart of a member
+    interval: 5m
+    input_series:
+      - {series: 'keelson_autopilot_may_bootstrap{job="etcd", instance="m1"}', values: '1x100 stale'}
+      - {series: 'keelson_autopilot_may_bootstrap{job="etcd", instance="m2"}', values: '_x100 1x200'}
+    alert_rule_test:
+      - {eval_time: 23h, alertname: EtcdBootstrapPermitted}
+      - eval_time: 24h
+        alertname: EtcdBootstrapPermitted
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd}
+            exp_annotations:
+              summary: "the members have been allowed to create an empty cluster for a day"
+              action: If all disks were lost, the cluster could come back empty. Set --bootstrap-until (bootstrapUntil in the Helm chart) to never, and restart the members.
+  - name: one of three members is down
+    interval: 1m
+    input_series:
+      - {series: 'keelson_autopilot_failure_tolerance{job="etcd", instance="m1"}', values: '1x4 0x20'}
+      - {series: 'up{job="etcd", instance="m1"}', values: '1x25'}
+      - {series: 'up{job="etcd", instance="m2"}', values: '1x25'}
+      - {series: 'up{job="etcd", instance="m3"}', values: '1x4 0x20'}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: EtcdNoFailureTolerance}
+      - eval_time: 20m
+        alertname: EtcdNoFailureTolerance
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd}
+            exp_annotations:
+              summary: "the cluster would stop if one more member failed"
+              action: Run `etcdctl cluster status` to see which members are unhealthy. Do not restart the others.
+  - name: a cluster of one
+    interval: 1m
+    input_series:
+      - {series: 'keelson_autopilot_failure_tolerance{job="etcd", instance="m1"}', values: '0x25'}
+      - {series: 'up{job="etcd", instance="m1"}', values: '1x25'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: EtcdNoFailureTolerance}
