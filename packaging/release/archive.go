@@ -23,7 +23,10 @@ type file struct {
 
 // documents lists the documentation to include. The paths in the archives are the same as in the repository,
 // so that links and commands work in both places.
-var documents = []string{"LICENSE", "README.md", "CHANGELOG.md", "docs", "packaging/systemd", "packaging/kubernetes"}
+var documents = []string{
+	"LICENSE", "README.md", "CHANGELOG.md", "docs",
+	"packaging/systemd", "packaging/kubernetes", "packaging/helm", "packaging/monitoring",
+}
 
 // archive packs the programs of a platform with documents, manual pages and
 // completions. It returns the name of the archive.
@@ -51,6 +54,18 @@ func (r release) archive(p platform) (string, error) {
 		write, name = writeZip, top+".zip"
 	}
 	return name, create(filepath.Join(r.dist, name), func(w io.Writer) error { return write(w, files, r.time) })
+}
+
+// chart packs the Helm chart and returns the name of the archive. Unlike `helm package`, it needs no other program
+// and produces the same bytes each time.
+func (r release) chart() (string, error) {
+	files, err := tree("etcd", filepath.Join(r.root, "packaging", "helm", "etcd"))
+	if err != nil {
+		return "", err
+	}
+	files = append(files, file{"etcd/LICENSE", filepath.Join(r.root, "LICENSE"), 0o644})
+	name := "keelson-" + r.version + "-chart.tgz"
+	return name, create(filepath.Join(r.dist, name), func(w io.Writer) error { return writeTarGz(w, files, r.time) })
 }
 
 // tree lists the files under the given source path, or only that path if it is a regular file.

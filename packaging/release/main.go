@@ -1,6 +1,6 @@
 // Command release packages the three programs. It writes an archive for each platform, Debian packages and
-// container images for Linux, and checksums of all of them. It is a separate module, so that Keelson itself
-// does not depend on its libraries. `make release` builds its inputs and runs it.
+// container images for Linux, the Helm chart, and checksums of all of them. It is a separate module, so that
+// Keelson itself does not depend on its libraries. `make release` builds its inputs and runs it.
 //
 // Builds are reproducible: every file is stamped with the commit time, SOURCE_DATE_EPOCH, so the same commit
 // always produces the same bytes.
@@ -90,6 +90,11 @@ func (r release) run() error {
 		}
 		made = append(made, name)
 	}
+	chart, err := r.chart()
+	if err != nil {
+		return fmt.Errorf("chart: %w", err)
+	}
+	made = append(made, chart)
 	images, err := r.images(platforms)
 	if err != nil {
 		return fmt.Errorf("images: %w", err)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"archive/zip"
+	"bytes"
 	"io"
 	"os"
 	"os/exec"
@@ -51,6 +52,28 @@ func TestSameBytes(t *testing.T) {
 	}
 	if sums[0] != sums[1] {
 		t.Errorf("the checksums of two builds differ; first:\n%ssecond:\n%s", sums[0], sums[1])
+	}
+}
+
+// TestChart checks that Helm can render the packaged chart, including the files that its templates read.
+func TestChart(t *testing.T) {
+	helm, err := exec.LookPath("helm")
+	if err != nil {
+		if os.Getenv("KEELSON_REQUIRE_KUBERNETES") != "" {
+			t.Fatal(err)
+		}
+		t.Skip("helm is not installed; conda-forge has it as kubernetes-helm")
+	}
+	r := release{root: "../..", dist: t.TempDir(), version: "0.0.1", time: time.Unix(1700000000, 0).UTC()}
+	name, err := r.chart()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command(helm, "template", filepath.Join(r.dist, name),
+		"--set=auth.rbac.create=false,metrics.prometheusRule.enabled=true")
+	out, err := cmd.CombinedOutput()
+	if err != nil || !bytes.Contains(out, []byte("alert: EtcdNoLeader")) {
+		t.Errorf("%s returned %v, want objects that include the alert rules:\n%s", cmd, err, out)
 	}
 }
 
@@ -114,6 +137,7 @@ func inArchive(t *testing.T, name string) {
 	for _, want := range []string{
 		"bin/etcd.exe", "bin/etcdctl.exe", "bin/etcdutl.exe", "man/etcd.1", "completions/etcdctl.bash",
 		"LICENSE", licenses, "README.md", "docs/start/install.md", "packaging/systemd/etcd.env",
+		"packaging/helm/etcd/Chart.yaml",
 	} {
 		if !slices.Contains(names, "keelson-0.0.1-windows-amd64/"+want) {
 			t.Errorf("%s lacks %s: %q", filepath.Base(name), want, names)
