@@ -63,12 +63,12 @@ sim: ## Simulate clusters with new seeds for TIME, or replay one seed exactly [T
 bench: build ## Compare Keelson with etcd, or run another benchmark [NAME=failover ARGS=...]
 	cd bench && go run . $(or $(NAME),compare) $(ARGS)
 
-generate: ## Regenerate committed files [NAME=proto, kubetypes or console]
-	$(MAKE) $(addprefix generate-,$(or $(NAME),proto kubetypes console))
+generate: ## Regenerate committed files [NAME=proto, kubetypes, console or chart]
+	$(MAKE) $(addprefix generate-,$(or $(NAME),proto kubetypes console chart))
 
 # Builds are reproducible: timestamps come from the commit, and VCS stamps, which vary between clones, are off.
 release: export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct)
-release: dist ## Build archives, Debian packages, container images and checksums into dist/
+release: dist ## Build archives, Debian packages, container images, the chart and checksums into dist/
 	rm -rf dist/programs dist/keelson* dist/SHA256SUMS
 	@for p in $(PLATFORMS); do echo "$$p"; \
 	  GOOS=$${p%/*} GOARCH=$${p#*/} $(BUILD) -buildvcs=false -o dist/programs/$${p%/*}-$${p#*/}/ ./cmd/... || exit 1; \
@@ -79,7 +79,7 @@ clean: ## Remove bin/ and dist/
 	rm -rf bin dist
 
 # The remaining targets are steps of the targets above, or of CI.
-.PHONY: dist cross vulncheck generate-proto generate-kubetypes generate-console
+.PHONY: dist cross vulncheck generate-proto generate-kubetypes generate-console generate-chart
 
 # Manual pages and shell completions.
 dist: build
@@ -110,3 +110,7 @@ generate-kubetypes:
 # The console's JavaScript libraries. Needs npm.
 generate-console:
 	bash internal/frontend/console/vendor.sh
+
+# The chart's copies of the alert rules and the dashboard, because Helm cannot read files outside a chart.
+generate-chart:
+	cp $(addprefix packaging/monitoring/,alerts.yaml backup-alerts.yaml dashboard.json) packaging/helm/etcd/monitoring/

@@ -1,3 +1,3 @@
-// Package packaging holds the files for deploying Keelson with systemd, containers and Kubernetes; see
+// Package packaging holds the files for deploying Keelson with systemd, containers, Kubernetes and Helm; see
 // docs/start/install.md. Its tests check that those files stay consistent with the programs.
 package packaging
