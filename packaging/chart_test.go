@@ -6,11 +6,16 @@ import (
 	"encoding/base64"
 	"maps"
 	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"keelson/internal/base/vfs"
 	"keelson/internal/config"
+	"keelson/internal/config/authfile"
 )
 
 // These tests check what the chart renders. test/kubernetes/pods checks what it does on real pods.
@@ -67,6 +72,49 @@ func TestChartUpgrade(t *testing.T) {
 	}
 }
 
+// TestChartSettings gives the flags, the peer list and the users file to the server's parsers.
+func TestChartSettings(t *testing.T) {
+	t.Parallel()
+	r := render(t, release{}, everything)
+	var c container
+	into(t, r.get(statefulSet, "spec", "template", "spec", "containers", 0), &c)
+	args := checkContainer(t, c, map[string]string{"POD_NAME": "etcd-1"})
+	cfg := parse(t, args, []string{"KEELSON_BOOTSTRAP_UNTIL=" + r.text(configMap, "data", "bootstrap-until")})
+	if cfg.Autopilot.BootstrapUntil.IsZero() {
+		t.Error("the member has no permit, want the one in the ConfigMap")
+	}
+	peers, err := config.ParsePeers(r.text(configMap, "data", "peers"))
+	if err != nil || peers[1] != cfg.Advertise.Peer.String() {
+		t.Errorf("peers = %q, %v; want the second to be %s", peers, err, cfg.Advertise.Peer)
+	}
+
+	volumes := r.text(statefulSet, "spec", "template", "spec", "volumes") + "\n" +
+		r.text(statefulSet, "spec", "volumeClaimTemplates")
+	checkContains(t, volumes, "path: root", "path: app", "name: etcd-app")
+	var mounts []string
+	for _, m := range c.VolumeMounts {
+		checkContains(t, volumes, "name: "+m.Name+"\n")
+		mounts = append(mounts, m.MountPath)
+	}
+	users := r.text(configMap, "data", "users.yaml")
+	for _, dir := range regexp.MustCompile(`/etc/etcd/[a-z-]+`).FindAllString(strings.Join(args, " ")+users, -1) {
+		if !slices.Contains(mounts, dir) {
+			t.Errorf("the member reads files in %s, but has only the mounts %q", dir, mounts)
+		}
+	}
+
+	dir := t.TempDir()
+	users = strings.ReplaceAll(users, "/etc/etcd/passwords/", "")
+	for name, text := range map[string]string{"users.yaml": users, "root": "r", "app": "a"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := authfile.Load(vfs.OS{}, filepath.Join(dir, "users.yaml")); err != nil {
+		t.Errorf("loading the users file: %v\n%s", err, users)
+	}
+}
+
 func TestChartPermit(t *testing.T) {
 	t.Parallel()
 	permit := func(installed release, args ...string) string {
@@ -103,7 +151,7 @@ func TestChartShrink(t *testing.T) {
 	shrinking[statefulSet]["status"] = map[string]any{"readyReplicas": 3}
 	checkRejected(t, shrinking, base+"replicaCount=1", "still shrinking")
 	shrinking[statefulSet]["status"] = map[string]any{"readyReplicas": 1}
-	render(t, shrinking, noAuth, "--set=replicaCount=1")
+	render(t, shrinking, noAuth, "--set=replicaCount=1,members=")
 
 	five := render(t, three, noAuth, "--set=replicaCount=5")
 	render(t, five, noAuth, "--set=replicaCount=3")
@@ -285,8 +333,8 @@ func TestChartRejects(t *testing.T) {
 		"extraEnvVars[0].name=ETCD_ROOT_PASSWORD,extraEnvVars[1].name=ETCD_DATA_DIR,extraArgs={--name=x}": {
 			"auth.rbac.existingSecret", "conflicts with --data-dir", "--name in extraArgs",
 		},
-		"members=5,bootstrapUntil=2999-01-01T00:00:00Z,recoverAfter=2m,backup.url=s3://b": {
-			"Each member needs a pod", "7 days", "at least 3m", "backup.keySecret",
+		"members=5,bootstrapUntil=2999-01-01T00:00:00Z,recoverAfter=2m,backup.url=s3://b,backup.identitySecret=i": {
+			"Each member needs a pod", "7 days", "at least 3m", "Set backup.keySecret", "needs backup.keySecret",
 		},
 		"backup.url=file:///tmp,auth.client.enableAuthentication=true,auth.rbac.users.a.roles={b}": {
 			"backup.existingClaim", "auth.client.secureTransport", "auth.rbac.create=true", "role b",

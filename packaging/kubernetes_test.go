@@ -24,7 +24,7 @@ type (
 	container struct {
 		Name, Image, ImagePullPolicy string
 		Command                      []string
-		Env                          []map[string]any
+		Env, EnvFrom                 []map[string]any
 		Ports                        []struct {
 			Name, Protocol string
 			ContainerPort  int

@@ -7,7 +7,7 @@
 replicaCount: 3
 # Number of members: 1, 3, 5 or 7. The default is replicaCount. Set it only to shrink a cluster by half or more,
 # which takes two upgrades: first lower members, then replicaCount.
-members:
+members: ""
 # Until when pods with empty volumes may create an empty cluster: an RFC 3339 time at most 7 days ahead, "never" or
 # "always". The default is an hour after `helm install`, or "never" if volume claims exist. Upgrades keep that time.
 # You must set this value with Argo CD and `helm template`, where every rendering looks like a first install.

@@ -14,7 +14,7 @@
   The cluster cannot change from {{ $listed }} to {{ $members }} members while replicaCount is 0. Start its pods first.
   {{- end }}
 {{- else if gt $members $pods }}
-  members is {{ $members }}, but replicaCount is only {{ $pods }}. Each member needs a pod, so unset members.
+  members is {{ $members }}, but replicaCount is only {{ $pods }}. Each member needs a pod, so set members to "".
 {{- else if le (mul 2 $pods) $listed }}
   Going from {{ $listed }} members to replicaCount={{ $pods }} in one step would lose the quorum. First upgrade with
   {{- "" }} replicaCount={{ $listed }} and members={{ $members }}. When `etcdctl member list` shows the new size,
@@ -137,6 +137,9 @@
   {{- if or (hasPrefix "s3:" $url) .Values.encryption.existingSecret }}
   The backups would not be encrypted. Set backup.keySecret, or backup.plaintext=true to allow that.
   {{- end }}
+{{- end }}
+{{- if and $backup.identitySecret (not $backup.keySecret) }}
+  backup.identitySecret decrypts backups, so it needs backup.keySecret.
 {{- end }}
 {{- with include "etcd.recoverAfter" . }}
   {{- if (now | dateModify .).Before (now | dateModify "179s") }}

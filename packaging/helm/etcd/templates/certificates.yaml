@@ -15,7 +15,8 @@ not depend on the size of the cluster.
   "client" (list (dict "suffix" "-server-tls" "cn" "etcd-server" "names" (uniq $server) "ips" (list "127.0.0.1")))
   "peer" (list (dict "suffix" "-peer-tls" "cn" "etcd-peer" "names" $pods "ips" list)) }}
 {{- if or .Values.auth.client.enableAuthentication .Values.auth.client.caFilename }}
-  {{- $_ := set $sides "client" (append $sides.client (dict "suffix" "-root-tls" "cn" "root" "names" list "ips" list)) }}
+  {{- $root := dict "suffix" "-root-tls" "cn" "root" "names" list "ips" list }}
+  {{- $_ := set $sides "client" (append $sides.client $root) }}
 {{- end }}
 
 {{- range $side, $certificates := $sides }}
@@ -41,7 +42,7 @@ data:
 {{- range $certificates }}
 {{- $installed := lookup "v1" "Secret" $namespace (print $name .suffix) }}
 {{- if and $installed (not $installedCA) }}
-  {{- fail (printf "Secret %s%s exists, but its CA in Secret %s does not, and running members would not trust a new CA. %s"
+  {{- fail (printf "Secret %s%s exists, but its CA in Secret %s does not, and members would not trust a new CA. %s"
     $name .suffix $caName (printf "Restore that Secret, or set auth.%s.existingSecret." $side)) }}
 {{- end }}
 {{- $annotations := dict "keelson/dns-names" (join "," .names) }}

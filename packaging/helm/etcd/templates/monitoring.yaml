@@ -1,4 +1,4 @@
-{{- /* The files in monitoring/ select job="etcd". Each release gets its own job, so that clusters are not mixed up. */}}
+{{- /* The files in monitoring/ select job="etcd". Each release gets its own job, to keep clusters apart. */}}
 {{- $metrics := .Values.metrics }}
 {{- $job := $metrics.job | default (printf "%s/%s" .Release.Namespace (include "etcd.fullname" .)) }}
 

@@ -54,7 +54,8 @@ spec:
         {{- include "etcd.render" (list $ .) | nindent 8 }}
       {{- end }}
       {{- with include "etcd.optional" (list . $v "nodeSelector" "tolerations" "topologySpreadConstraints"
-        "priorityClassName" "runtimeClassName" "schedulerName" "hostAliases" "shareProcessNamespace" "initContainers") }}
+        "priorityClassName" "runtimeClassName" "schedulerName" "hostAliases" "shareProcessNamespace"
+        "initContainers") }}
       {{- . | nindent 6 }}
       {{- end }}
       containers:
