@@ -307,7 +307,7 @@ func (p *parser) listenForClients(peers URLs) {
 	c.Listen.Client = c.ClientTLS.urlAt(allAddresses, defaultClientPort)
 	if !AnySecure(c.Listen.Client) && c.Auth.File == "" {
 		p.note(zap.WarnLevel, "the client port is open to the network without TLS, so anyone who can reach it can "+
-			"read and change all data unless authentication is enabled; configure TLS, or set --auth-file or "+
+			"read and change all data unless authentication is enabled; set --certs-dir, --auth-file or "+
 			"--listen-client-urls", zap.Strings("listen-client-urls", c.Listen.Client.Strings()))
 	}
 }

@@ -13,6 +13,9 @@ func (p *parser) finish() Outcome {
 	c := &p.c
 	p.deprecations()
 	p.raisePeerTimeouts()
+	if err := p.useCertsDir(); err != nil {
+		return p.reject(c.NameVariables(err, "certs-dir"))
+	}
 	p.derive()
 	p.findRootPassword()
 
@@ -90,6 +93,9 @@ func (p *parser) derive() {
 		c.Cluster.Initial = ""
 	case c.Cluster.Initial == initialDefault && c.Name != DefaultName:
 		c.derivedInitial = true
+		c.Cluster.Initial = c.initialFromName()
+	case c.TLS.CertsDir != "" && !p.given["initial-cluster"]:
+		c.derivedInitial = true // the default has an http URL
 		c.Cluster.Initial = c.initialFromName()
 	}
 }

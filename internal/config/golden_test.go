@@ -163,6 +163,7 @@ var docTail = markdown(`
 Client and peer connections are configured separately: ´--cert-file´ and the related flags apply to clients, and the
 ´--peer-*´ flags to other members.
 
+- ´--certs-dir´ configures both at once; see [TLS](../operate/tls.md).
 - URLs that begin with ´https://´ or ´unixs://´ use TLS. To serve clients both with and without TLS on one port, list
   both ´http://A´ and ´https://A´. If no URL uses TLS, the certificates are ignored with a warning.
 - Setting ´--trusted-ca-file´ is enough to make client certificates mandatory. If ´--client-cert-auth´ is set without

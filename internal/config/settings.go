@@ -479,6 +479,10 @@ func autopilotSettings(a *Autopilot) []setting {
 func extensionSettings(c *Config) []setting {
 	e, b := &c.Encryption, &c.Backup
 	return []setting{
+		{name: "certs-dir", group: groupKeelson, option: text(&c.TLS.CertsDir),
+			help: "Directory with this member's ca.crt, tls.crt and tls.key, as written by 'etcdutl certs'. Replaces the " +
+				"flags for certificate, key and CA files, requires certificates from both clients and peers, and makes " +
+				"the default URLs use https."},
 		{
 			name:   "welcome",
 			group:  groupKeelson,

@@ -18,6 +18,8 @@ type TLSFiles struct {
 	AllowedHostnames              []string
 	Auto                          bool
 	SkipClientSANVerify           bool
+	// Dir is the value of --certs-dir, if the certificate, the key and the CA come from there.
+	Dir string
 }
 
 // Given reports whether a certificate or key file is configured.
@@ -58,6 +60,7 @@ func (t TLSFiles) check() error {
 
 // TLSPolicy holds the TLS settings that apply to both client and peer connections.
 type TLSPolicy struct {
+	CertsDir        string // Parse has already applied it to the client and peer TLSFiles
 	CipherSuites    []string
 	MinVersion      string
 	MaxVersion      string

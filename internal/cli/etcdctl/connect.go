@@ -32,6 +32,9 @@ func (c *ctl) configure(cmd *cobra.Command) (clientv3.Config, error) {
 	if err := c.rejectEmptyTLSFlags(cmd); err != nil {
 		return clientv3.Config{}, err
 	}
+	if err := c.globals.useCertsDir(cmd); err != nil {
+		return clientv3.Config{}, err
+	}
 	user, password, err := c.credentials()
 	if err != nil {
 		return clientv3.Config{}, err

@@ -7,6 +7,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
+const defaultEndpoint = "127.0.0.1:2379"
+
 // globals are the flags that every command inherits.
 type globals struct {
 	endpoints         []string
@@ -22,6 +24,7 @@ type globals struct {
 	insecureTransport bool
 	insecureSkip      bool
 	cert, key, caCert string
+	certsDir          string
 	user, password    string
 	token             string
 	discoverySRV      string
@@ -30,7 +33,7 @@ type globals struct {
 }
 
 func (g *globals) register(fs *pflag.FlagSet) {
-	fs.StringSliceVar(&g.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "gRPC endpoints to connect to")
+	fs.StringSliceVar(&g.endpoints, "endpoints", []string{defaultEndpoint}, "gRPC endpoints to connect to")
 	fs.StringVarP(
 		&g.writeOut,
 		"write-out",
@@ -52,6 +55,8 @@ func (g *globals) register(fs *pflag.FlagSet) {
 	fs.StringVar(&g.cert, "cert", "", "client certificate file")
 	fs.StringVar(&g.key, "key", "", "client key file")
 	fs.StringVar(&g.caCert, "cacert", "", "CA bundle for verifying server certificates")
+	fs.StringVar(&g.certsDir, "certs-dir", "",
+		"directory with ca.crt, tls.crt and tls.key, instead of --cacert, --cert and --key")
 	fs.StringVar(&g.user, "user", "", "name[:password] to authenticate as (prompts if the password is omitted)")
 	fs.StringVar(&g.password, "password", "", "password to authenticate with (if set, --user must not include one)")
 	fs.StringVar(&g.token, "auth-jwt-token", "", "JWT to authenticate with, instead of a user name and password")

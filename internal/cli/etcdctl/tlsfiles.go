@@ -7,14 +7,37 @@ import (
 	"os"
 
 	"github.com/spf13/cobra"
+
+	"keelson/internal/config"
 )
 
 // rejectEmptyTLSFlags catches mistakes such as --cert=$UNSET, which would silently disable TLS.
 func (c *ctl) rejectEmptyTLSFlags(cmd *cobra.Command) error {
-	for _, name := range []string{"cert", "key", "cacert"} {
+	for _, name := range []string{"cert", "key", "cacert", "certs-dir"} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == "" {
 			return badArguments("empty string is passed to --%s option", name)
 		}
+	}
+	return nil
+}
+
+// useCertsDir applies --certs-dir, if it is set, to the other TLS flags and to the default endpoint.
+func (g *globals) useCertsDir(cmd *cobra.Command) error {
+	if g.certsDir == "" {
+		return nil
+	}
+	for _, name := range []string{"cert", "key", "cacert"} {
+		if cmd.Flags().Changed(name) {
+			return badArguments("--certs-dir cannot be used with --%s or %s; remove one of them", name, envName(name))
+		}
+	}
+	files, err := config.OpenCertsDir(g.certsDir, os.ReadFile)
+	if err != nil {
+		return fail(exitArguments, err)
+	}
+	g.cert, g.key, g.caCert = files.CertFile, files.KeyFile, files.TrustedCAFile
+	if !cmd.Flags().Changed("endpoints") {
+		g.endpoints = []string{"https://" + defaultEndpoint}
 	}
 	return nil
 }

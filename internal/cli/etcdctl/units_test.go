@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+
+	"github.com/spf13/cobra"
 )
 
 func TestSplitWords(t *testing.T) {
@@ -191,6 +193,37 @@ func TestTLSSettings(t *testing.T) {
 	}
 	if _, err := (&globals{caCert: empty}).tlsSettings().config(); err == nil {
 		t.Error("a CA file without a certificate is accepted")
+	}
+}
+
+func TestCertsDir(t *testing.T) {
+	fake := newFakeServer(t)
+	for args, want := range map[string]string{
+		"--certs-dir=":                   "empty string is passed to --certs-dir",
+		"--certs-dir missing":            "tls.crt does not exist",
+		"--certs-dir missing --cacert c": "cannot be used with --cacert",
+	} {
+		rc, _, stderr := runMain(t, fake, append(strings.Fields(args), "get", "alpha")...)
+		if rc != exitArguments || !strings.Contains(stderr, want) {
+			t.Errorf("%s: got exit code %d and %q, want %d and %q", args, rc, stderr, exitArguments, want)
+		}
+	}
+
+	dir := t.TempDir()
+	for _, name := range []string{"ca.crt", "tls.crt", "tls.key"} {
+		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for args, want := range map[string]string{"": "https://127.0.0.1:2379", "--endpoints a:1": "a:1"} {
+		var g globals
+		cmd := &cobra.Command{}
+		g.register(cmd.Flags())
+		must(cmd.Flags().Parse(append(strings.Fields(args), "--certs-dir", dir)))
+		err := g.useCertsDir(cmd)
+		if err != nil || g.endpoints[0] != want || g.key != filepath.Join(dir, "tls.key") {
+			t.Errorf("%q: got endpoints %q, key %q and error %v; want %s and tls.key", args, g.endpoints, g.key, err, want)
+		}
 	}
 }
 

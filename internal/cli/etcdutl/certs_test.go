@@ -20,7 +20,7 @@ func TestCerts(t *testing.T) {
 		}
 	}
 	run(0, "m1=10.0.0.1,m1.example.com", "root")
-	ca, err := vfs.ReadFile(vfs.OS{}, dir+"/ca.crt", 1<<20)
+	ca, err := vfs.ReadFile(vfs.OS{}, dir+"/m1/ca.crt", 1<<20)
 	must(t, err)
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(ca)
@@ -38,7 +38,7 @@ func TestCerts(t *testing.T) {
 		{"root", "", x509.ExtKeyUsageClientAuth, true},
 		{"root", "", x509.ExtKeyUsageServerAuth, false},
 	} {
-		pair, err := tls.LoadX509KeyPair(dir+"/"+c.name+".crt", dir+"/"+c.name+".key")
+		pair, err := tls.LoadX509KeyPair(dir+"/"+c.name+"/tls.crt", dir+"/"+c.name+"/tls.key")
 		must(t, err)
 		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: pool, DNSName: c.host, KeyUsages: []x509.ExtKeyUsage{c.usage},
 			CurrentTime: pair.Leaf.NotBefore.Add(time.Hour)})
@@ -48,7 +48,7 @@ func TestCerts(t *testing.T) {
 		}
 	}
 
-	for _, wrong := range []string{"ca", "m1=", "=10.0.0.1", "../m1"} {
+	for _, wrong := range []string{"ca", "m1=", "=10.0.0.1", "../m1", "..", "ca.key", "10.0.0.1"} {
 		run(exitArguments, wrong)
 	}
 	must(t, vfs.OS{}.Remove(dir+"/ca.key"))

@@ -96,6 +96,9 @@ func (s *Side) unusable(err error, names ...string) error {
 		prefix = "--peer-"
 	}
 	flags := prefix + strings.Join(names, " and "+prefix)
+	if s.o.Files.Dir != "" {
+		flags = "--certs-dir"
+	}
 	next := "correct " + flags
 	if errors.Is(err, fs.ErrPermission) {
 		next = "make the files given in " + flags + " readable by the user that runs this process"
@@ -140,6 +143,9 @@ func (s *Side) Server(protocols ...string) *tls.Config {
 	}
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
 		if err := s.checkAllowed(cs); err != nil {
+			return err
+		}
+		if err := s.checkMember(cs); err != nil {
 			return err
 		}
 		return s.checkRevoked(cs)

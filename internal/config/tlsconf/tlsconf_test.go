@@ -520,3 +520,30 @@ func TestSelfSigned(t *testing.T) {
 		t.Error("SelfSigned with a validity of 0 years succeeded, want an error")
 	}
 }
+
+// TestUsersAreNotPeers checks that with --certs-dir, a user's certificate opens the client port but not the peer port.
+func TestUsersAreNotPeers(t *testing.T) {
+	b := newBench(t)
+	a := Authority{Dir: "certs", Days: 1, FS: b.fs, Clock: clock.Real{}}
+	b.must(a.Issue("m1", "srv"))
+	b.must(a.Issue("alice"))
+	b.must(b.fs.Remove("certs/" + CAKeyFileName))
+	side := func(name, endpoint string) *Side {
+		files, err := config.OpenCertsDir("certs/"+name, func(file string) ([]byte, error) {
+			return vfs.ReadFile(b.fs, file, maxFileBytes)
+		})
+		b.must(err)
+		return b.open(files, func(o *Options) { o.Endpoint = endpoint })
+	}
+	for _, row := range []struct{ client, endpoint, want string }{
+		{"m1", "peer", ""},
+		{"m1", "client", ""},
+		{"alice", "client", ""},
+		{"alice", "peer", "does not belong to a member"},
+	} {
+		t.Run(row.client+" as "+row.endpoint, func(t *testing.T) {
+			_, _, srvErr, cliErr := shake(t, side("m1", row.endpoint).Server(), side(row.client, "client").Client())
+			wantErr(t, row.want, srvErr, cliErr)
+		})
+	}
+}

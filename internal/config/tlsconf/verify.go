@@ -61,3 +61,20 @@ func (s *Side) checkRevoked(cs tls.ConnectionState) error {
 
 // maxCRLBytes limits the size of the revocation list, to about half a million entries.
 const maxCRLBytes = 16 << 20
+
+// checkMember rejects a user's certificate on the peer port. With --certs-dir, one CA issues the certificates of
+// both members and users, so a user could otherwise send raft messages and bypass all permissions. Only a member's
+// certificate is also valid for a server.
+func (s *Side) checkMember(cs tls.ConnectionState) error {
+	if s.o.Endpoint != "peer" || s.o.Files.Dir == "" || len(cs.PeerCertificates) == 0 {
+		return nil
+	}
+	leaf := cs.PeerCertificates[0]
+	named := len(leaf.DNSNames) > 0 || len(leaf.IPAddresses) > 0
+	unrestricted := len(leaf.ExtKeyUsage) == 0 || slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)
+	if named && (unrestricted || slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageServerAuth)) {
+		return nil
+	}
+	return fmt.Errorf("the certificate of %q is not valid for a server, so it does not belong to a member",
+		leaf.Subject.CommonName)
+}
