@@ -46,6 +46,19 @@ tests:
             exp_annotations:
               summary: backup files are missing, damaged or foreign
               action: "Run `etcdctl backup check` to see which files are affected."
+  - name: another cluster is restored from the backups after two minutes
+    interval: 1m
+    input_series:
+      - {series: 'keelson_backup_later_generations{job="etcd", instance="m1"}', values: '0 0 1x10'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: EtcdBackupLaterGeneration}
+      - eval_time: 2m
+        alertname: EtcdBackupLaterGeneration
+        exp_alerts:
+          - exp_labels: {severity: critical, job: etcd}
+            exp_annotations:
+              summary: the backup repository has a later generation, so another cluster may be running in place of this one
+              action: "Run `etcdctl backup list`, and decide which cluster the clients should use. If the later generation is not needed, move its directory elsewhere."
   - name: no member makes backups
     interval: 1m
     input_series:

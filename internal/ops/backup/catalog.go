@@ -92,6 +92,33 @@ func (r *Repository) Catalog(ctx context.Context) (*Catalog, error) {
 	return c, nil
 }
 
+// LaterGenerations returns the generations that were started from the given one, or were added to the repository
+// after it. It reads only their descriptions, and ignores those that are damaged or not authentic.
+func (r *Repository) LaterGenerations(ctx context.Context, id base.GenerationID) ([]base.GenerationID, error) {
+	ids, err := r.GenerationIDs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var later []base.GenerationID
+	for _, other := range ids {
+		if other == id {
+			continue
+		}
+		var d Description
+		_, err := r.getHeader(ctx, path.Join(other.String(), descriptionName), &d)
+		if _, damaged := errors.AsType[*DamagedError](err); damaged {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if _, found := d.Found[id]; found || d.Parent == id {
+			later = append(later, other)
+		}
+	}
+	return later, nil
+}
+
 // Find returns the generation with the given ID, or nil if there is none.
 func (c *Catalog) Find(id base.GenerationID) *Generation {
 	for _, g := range c.Generations {

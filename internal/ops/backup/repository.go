@@ -23,6 +23,7 @@ type Repository struct {
 	key   *Key
 	// signedOnly makes the catalog reject unsigned objects even without a key.
 	signedOnly bool
+	gate       heartbeatGate
 
 	mu      sync.Mutex
 	logs    map[Object]*Log
@@ -32,7 +33,10 @@ type Repository struct {
 // NewRepository returns a Repository. The key is a member key for writing, a restore key for restoring, or nil
 // for plaintext backups. Any key, or none, is enough to read a catalog.
 func NewRepository(s Store, key *Key) *Repository {
-	return &Repository{store: s, key: key, logs: map[Object]*Log{}, damaged: map[Object]error{}}
+	return &Repository{
+		store: s, key: key, gate: heartbeatGate{turn: make(chan struct{}, 1)},
+		logs: map[Object]*Log{}, damaged: map[Object]error{},
+	}
 }
 
 // ExpectSignatures makes the catalog report unsigned objects as problems, as it does with a key. It is for callers

@@ -13,7 +13,7 @@ import (
 	"keelson/internal/base"
 )
 
-// HeartbeatInterval is how often the member that takes backups should call Writer.Heartbeat.
+// HeartbeatInterval is the longest time that the member that takes backups may leave between two heartbeats.
 const HeartbeatInterval = time.Minute
 
 // Description is the first object of a generation. It never changes.
@@ -86,10 +86,8 @@ type Writer struct {
 	member    base.MemberID
 	retention Retention
 
-	// turn holds a token while the heartbeat is being changed and stored. Unlike a mutex, it lets waiters give up.
-	turn      chan struct{}
-	heartbeat Heartbeat
-	logBegun  bool // a heartbeat with LogSince has been stored
+	heartbeat Heartbeat // guarded by Repository.gate
+	logBegun  bool      // a heartbeat with LogSince has been stored
 
 	mu  sync.Mutex
 	tip Position
@@ -107,8 +105,7 @@ func (r *Repository) NewWriter(ctx context.Context, cfg WriterConfig) (*Writer, 
 		return nil, nil, err
 	}
 	if g.Unverified {
-		return nil, nil, fmt.Errorf("the backups in %s are encrypted, but this member would write plaintext; "+
-			"start it with the same --backup-key as the other members", r)
+		return nil, nil, r.errPlaintextMember()
 	}
 	if cfg.MustExist && g.Absent() {
 		return nil, nil, ErrGone
@@ -123,8 +120,7 @@ func (r *Repository) NewWriter(ctx context.Context, cfg WriterConfig) (*Writer, 
 		}
 	}
 	w := &Writer{
-		repo: r, id: g.ID, member: cfg.Member, retention: cfg.Retention,
-		turn: make(chan struct{}, 1), tip: g.Newest,
+		repo: r, id: g.ID, member: cfg.Member, retention: cfg.Retention, tip: g.Newest,
 	}
 	if g.Heartbeat != nil {
 		w.heartbeat = *g.Heartbeat
@@ -147,8 +143,19 @@ func (r *Repository) NewWriter(ctx context.Context, cfg WriterConfig) (*Writer, 
 	return w, g, nil
 }
 
+func (r *Repository) errPlaintextMember() error {
+	return fmt.Errorf("the backups in %s are encrypted, but this member would write plaintext; "+
+		"start it with the same --backup-key as the other members", r)
+}
+
 // describe stores the description of a new generation.
 func (r *Repository) describe(ctx context.Context, cfg WriterConfig) error {
+	// After a fork, a last heartbeat for the parent may be under way. Found must include it.
+	_, release, err := r.gate.take(ctx, false)
+	if err != nil {
+		return err
+	}
+	release()
 	c, err := r.Catalog(ctx)
 	if err != nil {
 		return err
@@ -177,11 +184,15 @@ func (w *Writer) read(ctx context.Context) (*Generation, error) {
 	return g, err
 }
 
-// checkPresent returns ErrGone if the generation's description is missing or damaged.
-func (w *Writer) checkPresent(ctx context.Context) error {
-	_, err := w.repo.getHeader(ctx, path.Join(w.id.String(), descriptionName), new(Description))
+// checkPresent returns ErrGone if the generation's description is missing or damaged. It also fails if the description
+// is signed, but this member cannot sign.
+func (r *Repository) checkPresent(ctx context.Context, id base.GenerationID) error {
+	signed, err := r.getHeader(ctx, path.Join(id.String(), descriptionName), new(Description))
 	if _, ok := errors.AsType[*DamagedError](err); ok {
 		return ErrGone
+	}
+	if err == nil && signed && r.key == nil {
+		return r.errPlaintextMember()
 	}
 	return err
 }
@@ -216,15 +227,6 @@ func (w *Writer) advance(p Position, name string) {
 	}
 }
 
-// Heartbeat records that the cluster is running. The given time is when the caller last saw that everything had
-// been saved.
-func (w *Writer) Heartbeat(ctx context.Context, current time.Time) error {
-	if err := w.checkPresent(ctx); err != nil {
-		return err
-	}
-	return w.updateHeartbeat(ctx, func(h *Heartbeat) { h.Current = MillisOf(current) })
-}
-
 // AcceptLoss stops expecting the bases that are missing and the changes before the last gap, so that they no longer
 // count as problems. It deletes nothing. The caller must have stored a base of the current state, and must not run
 // WriteBase or Expire meanwhile.
@@ -251,7 +253,7 @@ func (w *Writer) AcceptLoss(ctx context.Context) error {
 // beginLog prepares for a log file that starts at the given position. Before the first log file, it stores a
 // heartbeat, so that a reader can insist on one.
 func (w *Writer) beginLog(ctx context.Context, from Position) error {
-	if err := w.checkPresent(ctx); err != nil {
+	if err := w.repo.checkPresent(ctx, w.id); err != nil {
 		return err
 	}
 	if err := w.checkLink(ctx, from); err != nil || w.logBegun {
@@ -264,23 +266,4 @@ func (w *Writer) beginLog(ctx context.Context, from Position) error {
 	})
 	w.logBegun = err == nil
 	return err
-}
-
-// updateHeartbeat applies the change function to the heartbeat and stores the result.
-func (w *Writer) updateHeartbeat(ctx context.Context, change func(*Heartbeat)) error {
-	select {
-	case w.turn <- struct{}{}:
-		defer func() { <-w.turn }()
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	h := &w.heartbeat
-	w.mu.Lock()
-	if h.Tip != w.tip {
-		h.Tip, h.Current = w.tip, w.tip.Time
-	}
-	w.mu.Unlock()
-	h.Count++
-	change(h)
-	return w.repo.putHeader(ctx, path.Join(w.id.String(), heartbeatName), h)
 }

@@ -120,7 +120,8 @@ func checkMember(t *testing.T, disk vfs.FS, target Target, start int64) {
 	ck, err := checkpoint.Read(disk, path.Join(target.Dirs.Checkpoints, checkpoint.FileName(1)))
 	must(t, err)
 	if ck.Revision != start || ck.ScheduledCompact != start {
-		t.Errorf("the member is at revision %d and compacts at %d, want %d for both", ck.Revision, ck.ScheduledCompact, start)
+		t.Errorf("the member is at revision %d and compacts at %d, want %d for both",
+			ck.Revision, ck.ScheduledCompact, start)
 	}
 	manifest, err := revlog.ParseManifest(ck.Log)
 	must(t, err)
@@ -257,7 +258,8 @@ func TestReceiveRejects(t *testing.T) {
 		s.state.Content.StorageVersion = "9.0.0"
 		var newer bytes.Buffer
 		must(t, s.state.WriteSnapshot(t.Context(), &newer))
-		if _, err := receive(t.Context(), memfs.NewMem(), newer.Bytes()); err == nil || !strings.Contains(err.Error(), "9.0") {
+		_, err := receive(t.Context(), memfs.NewMem(), newer.Bytes())
+		if err == nil || !strings.Contains(err.Error(), "9.0") {
 			t.Errorf("a snapshot from a newer release: got %v, want an error about its version", err)
 		}
 	})

@@ -16,6 +16,7 @@ type Backups struct {
 	PinnedBytes               int64
 	Gaps                      int
 	Problems                  int // files that are missing, damaged or foreign
+	LaterGenerations          int // generations that were added to the repository after the cluster's own
 }
 
 // CollectBackups registers the metrics about automatic backups. Only the member that takes the backups
@@ -37,6 +38,7 @@ func (m *Metrics) CollectBackups(read func() (Backups, bool)) {
 		pinned:   backupDesc("pinned_bytes", "Disk space held by compacted history that is not backed up yet."),
 		gaps:     backupDesc("gaps", "Number of periods that cannot be restored."),
 		damaged:  backupDesc("damaged_files", "Number of backup files that are missing, damaged or foreign."),
+		later:    backupDesc("later_generations", "Number of generations that were added after the cluster's own."),
 	})
 }
 
@@ -47,13 +49,13 @@ func backupDesc(name, help string, labels ...string) *prometheus.Desc {
 type backupCollector struct {
 	read func() (Backups, bool)
 
-	success, verified, revision, failures, took, bytes, pinned, gaps, damaged *prometheus.Desc
+	success, verified, revision, failures, took, bytes, pinned, gaps, damaged, later *prometheus.Desc
 }
 
 // Describe implements prometheus.Collector.
 func (c *backupCollector) Describe(to chan<- *prometheus.Desc) {
 	descs := []*prometheus.Desc{
-		c.success, c.verified, c.revision, c.failures, c.took, c.bytes, c.pinned, c.gaps, c.damaged,
+		c.success, c.verified, c.revision, c.failures, c.took, c.bytes, c.pinned, c.gaps, c.damaged, c.later,
 	}
 	for _, d := range descs {
 		to <- d
@@ -83,6 +85,7 @@ func (c *backupCollector) Collect(to chan<- prometheus.Metric) {
 	gauge(c.pinned, float64(b.PinnedBytes))
 	gauge(c.gaps, float64(b.Gaps))
 	gauge(c.damaged, float64(b.Problems))
+	gauge(c.later, float64(b.LaterGenerations))
 	to <- prometheus.MustNewConstMetric(c.bytes, prometheus.CounterValue, float64(b.Bytes))
 	for step, n := range b.Failures {
 		to <- prometheus.MustNewConstMetric(c.failures, prometheus.CounterValue, float64(n), step)

@@ -1,12 +1,13 @@
 // Package scheduler writes backups from a running member to a repository of package backup.
 //
-//	manager.go   the loop that owns the chain, and the flush at shutdown
-//	takeover.go  the proof that the repository ends in this member's history
-//	receipt.go   the member's durable record that its generation is in the repository
-//	log.go       every --backup-log-interval: the changes since the last log file
-//	bases.go     every --backup-interval: the whole state, verified; then merging and retention
-//	recheck.go   reading the stored files again
-//	status.go    the Backup* methods of keelson.v1.Operations, with objects.go
+//	manager.go    the loop that owns the chain, and the flush at shutdown
+//	takeover.go   the proof that the repository ends in this member's history
+//	receipt.go    the member's durable record that its generation is in the repository
+//	log.go        every --backup-log-interval: the changes since the last log file
+//	bases.go      every --backup-interval: the whole state, verified; then merging and retention
+//	heartbeat.go  the object that shows that the cluster is running
+//	recheck.go    reading the stored files again, and looking for later generations
+//	status.go     the Backup* methods of keelson.v1.Operations, with objects.go
 //
 // # The member on duty
 //
@@ -21,13 +22,15 @@
 //     space.Manager.KeepHistory. Changes beyond the bounds are missing: the repository has a gap there,
 //     and a new base follows.
 //   - A state is dated after it was captured, so it never contains a write that was sent after its time.
-//   - A member whose data is known to differ from the majority's writes nothing.
+//   - A member whose data is known to differ from the majority's saves none of it.
+//   - The member on duty rewrites the heartbeat at least once a minute if the store accepts it, whatever else fails
+//     or hangs. Until the member has taken over, only the heartbeat's count changes.
 //   - A member that has seen its generation in the repository never adds it again, unless the operator
 //     accepts the loss.
 //   - All pauses are measured on the monotonic clock.
 //
 // # Goroutines
 //
-// Run has one goroutine for the chain, one for dating revisions and one for rechecking. The chain's goroutine starts
-// at most one more at a time, for a base or a cleanup. Run waits for all of them.
+// Run has one goroutine each for the chain, the heartbeat, dating revisions and rechecking. The chain's goroutine
+// starts at most one more at a time, for a base or a cleanup. Run waits for all of them.
 package scheduler

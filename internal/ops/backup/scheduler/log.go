@@ -39,7 +39,7 @@ type duty struct {
 	task     *task        // the base or cleanup that is running, or nil
 
 	// These readings of the clock say when each kind of work was last done.
-	logged, beat, inspected, cleaned, baseSeen time.Time
+	logged, inspected, cleaned, baseSeen time.Time
 }
 
 // snapshot is the member's state after one raft entry.
@@ -89,15 +89,6 @@ func (d *duty) step(ctx context.Context) error {
 		if resigned, err := d.inspect(ctx); resigned || err != nil {
 			return err
 		}
-	}
-	if d.base != nil && d.elapsed(d.beat, backup.HeartbeatInterval) {
-		if err := d.confirmDuty(ctx); err != nil {
-			return err
-		}
-		if err := d.counted("heartbeat", d.writer.Heartbeat(ctx, d.current)); err != nil {
-			return err
-		}
-		d.beat = d.cfg.Clock.Now()
 	}
 	if d.task == nil && d.base != nil && d.elapsed(d.cleaned, cleanupPause) {
 		d.startCleanup(ctx)
@@ -271,9 +262,10 @@ func (d *duty) observe(g *backup.Generation) {
 	d.publish()
 }
 
-// publish makes the progress visible to the status and the metrics.
+// publish makes the progress visible to the heartbeat, the status and the metrics.
 func (d *duty) publish() {
 	d.update(func() {
+		d.mu.current = d.current
 		f := &d.mu.figures
 		f.BaseAt, f.LogAt, f.Revision = time.Time{}, time.Time{}, 0
 		if d.base == nil {

@@ -131,12 +131,13 @@ type Manager struct {
 		sync.Mutex
 		// confirmed is the generation whose backups the last takeover compared with this member's history.
 		confirmed base.GenerationID
-		active    bool      // this member has taken over
-		waiting   []request // callers waiting for the next base
-		own       known     // the last position that this process has stored or proven
-		suspect   bool      // the repository should be inspected before anything else is written
+		writer    *backup.Writer // nil unless this member has taken over
+		current   time.Time      // a copy of duty.current
+		waiting   []request      // callers waiting for the next base
+		own       known          // the last position that this process has stored or proven
+		suspect   bool           // the repository should be inspected before anything else is written
 		// These errors say why the last attempt failed. Each is nil after a success.
-		chainErr, baseErr, recheckErr, cleanupErr error
+		chainErr, baseErr, recheckErr, cleanupErr, beatErr error
 
 		figures observability.Backups
 	}
@@ -165,6 +166,13 @@ func (m *Manager) Run(ctx context.Context) {
 	others.Go(func() {
 		r := newRechecker(m)
 		m.every(ctx, recheckPause, func() { r.round(ctx) })
+	})
+	// The heartbeat ends with the chain's loop, which stores the last one.
+	beating, stop := context.WithCancel(ctx)
+	defer stop()
+	others.Go(func() {
+		b := &beater{Manager: m}
+		m.every(beating, tick, func() { b.round(beating) })
 	})
 	m.keepChain(ctx)
 }
@@ -328,7 +336,7 @@ func (m *Manager) resign() {
 	}
 	m.duty.abandonTask()
 	m.duty = nil
-	m.update(func() { m.mu.active = false })
+	m.update(func() { m.mu.writer = nil })
 }
 
 // follow is the step of a member that is not on duty. It notes that backups exist, and releases the history that
@@ -402,7 +410,7 @@ func (m *Manager) Flush() {
 		return
 	}
 	m.mu.Lock()
-	active := m.mu.active
+	active := m.mu.writer != nil
 	m.mu.Unlock()
 	if !active && !m.cfg.OnDuty() {
 		return

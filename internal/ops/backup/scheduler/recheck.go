@@ -5,6 +5,9 @@ import (
 	"hash/crc32"
 	"time"
 
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
 	"keelson/internal/ops/backup"
 )
 
@@ -17,14 +20,17 @@ const (
 	// A small repository is read more often, as long as a round reads no more than this on average.
 	roundFiles = 16
 	roundBytes = 256 << 10
+	// searchPause is the time between two searches for later generations, which list the whole repository.
+	searchPause = 5 * time.Minute
 )
 
 // rechecker reads the stored files again, because a listing does not show damage inside a file.
 type rechecker struct {
 	*Manager
-	count  uint32                 // selects the files of the next round
-	rounds uint32                 // a power of two, so that changing it does not starve any file
-	seen   map[backup.Object]bool // the files of the last round, or nil if there was none
+	count    uint32                 // selects the files of the next round
+	rounds   uint32                 // a power of two, so that changing it does not starve any file
+	seen     map[backup.Object]bool // the files of the last round, or nil if there was none
+	searched time.Time              // when the last search for later generations succeeded
 }
 
 func newRechecker(m *Manager) *rechecker {
@@ -37,8 +43,14 @@ func (r *rechecker) round(ctx context.Context) {
 	r.count++
 	id := r.cfg.Generation.Current().ID
 	if id == 0 || !r.cfg.OnDuty() {
-		r.seen = nil
+		r.seen, r.searched = nil, time.Time{}
 		return
+	}
+	if r.elapsed(r.searched, searchPause) {
+		_, err := r.findLater(ctx, id)
+		if r.counted("list", err) == nil {
+			r.searched = r.cfg.Clock.Now()
+		}
 	}
 	seen := map[backup.Object]bool{}
 	var bytes int64
@@ -59,4 +71,21 @@ func (r *rechecker) round(ctx context.Context) {
 	for r.rounds < maxRounds && max(int64(len(seen))/roundFiles, bytes/roundBytes) >= int64(r.rounds) {
 		r.rounds *= 2
 	}
+}
+
+// findLater returns the generations that came after the cluster's own, and counts them for the metrics. They never
+// stop this member, because they may come from a drill, and because the repository is not trusted.
+func (m *Manager) findLater(ctx context.Context, id base.GenerationID) ([]base.GenerationID, error) {
+	later, err := m.repo.LaterGenerations(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	var before int
+	m.update(func() { before, m.mu.figures.LaterGenerations = m.mu.figures.LaterGenerations, len(later) })
+	if len(later) > before {
+		m.cfg.Logger.Warn("the backup repository has a later generation, so another cluster may be running in place of "+
+			"this one; see `etcdctl backup status`", zap.Stringer("repository", m.repo), zap.Stringer("generation", id),
+			zap.Stringers("later-generations", later[:min(len(later), maxListed)]))
+	}
+	return later, nil
 }

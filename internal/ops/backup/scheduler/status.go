@@ -9,6 +9,7 @@ import (
 	"time"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/ops/backup"
@@ -88,7 +89,7 @@ func (m *Manager) status(ctx context.Context) *keelsonv1.BackupStatusResponse {
 		return r.BackupStatusResponse
 	}
 	r.Generation = id.String()
-	m.update(func() { r.Confirmed = m.mu.active && m.mu.confirmed == id })
+	m.update(func() { r.Confirmed = m.mu.writer != nil && m.mu.confirmed == id })
 
 	ctx, cancel := m.withTimeout(ctx, readTimeout)
 	defer cancel()
@@ -113,6 +114,7 @@ func (m *Manager) status(ctx context.Context) *keelsonv1.BackupStatusResponse {
 	m.describeChain(r, g)
 	describeDamage(r, g)
 	m.describeOthers(ctx, r, g)
+	m.describeLater(ctx, r, id)
 	return r.BackupStatusResponse
 }
 
@@ -120,6 +122,7 @@ func (m *Manager) status(ctx context.Context) *keelsonv1.BackupStatusResponse {
 func (m *Manager) describeMember(r report) {
 	m.mu.Lock()
 	failed, recheck, cleanup := cmp.Or(m.mu.chainErr, m.mu.baseErr), m.mu.recheckErr, m.mu.cleanupErr
+	beat := m.mu.beatErr
 	m.mu.Unlock()
 	switch {
 	case !m.cfg.Member.HasLeader():
@@ -132,6 +135,9 @@ func (m *Manager) describeMember(r report) {
 	case failed != nil:
 		r.Error = failed.Error()
 		r.problem("the last backup failed: %v", failed)
+	case beat != nil:
+		r.Error = beat.Error()
+		r.problem("the heartbeat cannot be stored, so this cluster may be taken for dead: %v", beat)
 	case recheck != nil:
 		r.problem("the stored files could not be read again: %v", recheck)
 	}
@@ -165,7 +171,7 @@ func (m *Manager) describeChain(r report, g *backup.Generation) {
 	until := g.Until().Time()
 	m.update(func() {
 		// The member on duty knows more than its last heartbeat says.
-		if f := &m.mu.figures; m.mu.active && f.Revision == last.End.Revision && f.LogAt.After(until) {
+		if f := &m.mu.figures; m.mu.writer != nil && f.Revision == last.End.Revision && f.LogAt.After(until) {
 			until = f.LogAt
 		}
 	})
@@ -220,6 +226,18 @@ func (m *Manager) describeOthers(ctx context.Context, r report, g *backup.Genera
 	latest, err := m.repo.Resolve(ctx, c, backup.Selector{}, m.cfg.Clock.Now())
 	if len(c.Generations) > 1 && (err != nil || latest.Generation != g.ID) {
 		r.note("`latest` is ambiguous, because the repository has other generations too; see `etcdctl backup list`")
+	}
+}
+
+// describeLater adds the generations that may have replaced this cluster.
+func (m *Manager) describeLater(ctx context.Context, r report, id base.GenerationID) {
+	later, err := m.findLater(ctx, id)
+	if err != nil {
+		r.note("the repository cannot be searched for later generations: %v", err)
+	}
+	for _, other := range later[:min(len(later), maxListed)] {
+		r.problem("the repository has a later generation, %s, so another cluster may be running in place of this one; "+
+			"see `etcdctl backup list`, and if that generation is not needed, move its directory elsewhere", other)
 	}
 }
 

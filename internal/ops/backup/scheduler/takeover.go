@@ -141,7 +141,7 @@ func (m *Manager) tryTakeOver(ctx context.Context) (foreign *backup.Generation, 
 	}
 	d.observe(g)
 	m.duty = d
-	m.update(func() { m.mu.active, m.mu.confirmed = true, g.ID })
+	m.update(func() { m.mu.writer, m.mu.confirmed = writer, g.ID })
 	d.publish()
 	m.cfg.Logger.Info("this member makes the backups", zap.Stringer("repository", m.repo),
 		zap.Stringer("generation", g.ID), zap.Int64("saved-revision", last.End.Revision),

@@ -32,3 +32,9 @@ groups:
         annotations:
           summary: some changes are missing from the backups
           action: "Run `etcdctl backup status` to see which time ranges cannot be restored."
+      - alert: EtcdBackupLaterGeneration
+        expr: max by (job) (keelson_backup_later_generations{job="etcd"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: the backup repository has a later generation, so another cluster may be running in place of this one
+          action: "Run `etcdctl backup list`, and decide which cluster the clients should use. If the later generation is not needed, move its directory elsewhere."
