@@ -287,7 +287,7 @@ func TestCheckDatascaleErrors(t *testing.T) {
 
 func TestProgressBarLine(t *testing.T) {
 	clk := fakeclock.New(time.Unix(1, 0))
-	b := &progressBar{clock: clk, start: clk.Now(), total: 60, width: func() int { return 40 }}
+	b := &progressBar{unit: "p", clock: clk, start: clk.Now(), total: 60, width: func() int { return 40 }}
 	for _, c := range []struct {
 		after time.Duration
 		done  int
