@@ -155,8 +155,8 @@ func (s *Server) Bind(r *replica.Replica) {
 		ID: c.MemberID, ClusterID: c.ClusterID, Name: c.Name, ClientURLs: c.ClientURLs,
 		Strict: !c.LaxReconfig, Alone: c.Peers == nil, RequestTimeout: c.requestTimeout(),
 		Members: c.Machine.Members, Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
-		ProposeAttributes: s.Generation.ProposeAttributes,
-		Progress:          r.Progress, Metrics: s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
+		ProposeAttributes: s.Generation.ProposeAttributes, ProposeAsLeader: s.ProposeChangeAsLeader,
+		Progress: r.Progress, Metrics: s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
 	s.Versions = versionsvc.New(s.versionsConfig())
 	s.Cluster.ConnectPeers()

@@ -28,10 +28,22 @@ const changeAgain = 2 * time.Second
 // when they are applied, because the member has already been added or removed. Only an update could take effect
 // twice and thereby undo another update, so an update is proposed only once.
 func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]membership.Member, error) {
+	return s.proposeChange(ctx, cc, 0)
+}
+
+// ProposeChangeAsLeader is like ProposeChange, but proposes the change only once, and only if this member leads in the
+// given term. It is for changes that the leader has decided on, which must not reach a later leader.
+func (s *Server) ProposeChangeAsLeader(ctx context.Context, term base.Term, cc *raftpb.ConfChange) error {
+	_, err := s.proposeChange(ctx, cc, term)
+	return err
+}
+
+// proposeChange proposes a change that is valid in the given term, or in any term if that is 0.
+func (s *Server) proposeChange(ctx context.Context, cc *raftpb.ConfChange, term base.Term) ([]membership.Member, error) {
 	id, log, repeated := s.ids.next(), s.revlog.Load(), false
 	cc.Id = proto.Uint64(id)
 	w := s.waiters.new()
-	w.id, w.start, w.prop.Conf = id, s.cfg.Clock.Now(), cc
+	w.id, w.start, w.prop.Conf, w.prop.Term = id, s.cfg.Clock.Now(), cc, term
 	s.waiters.put(w)
 	s.cfg.Metrics.ProposalPending(1)
 	defer s.cfg.Metrics.ProposalPending(-1)
@@ -63,7 +75,11 @@ func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]me
 			}
 			return out.res.Members, nil
 		case <-again.C():
-			if cc.GetType() == raftpb.ConfChangeUpdateNode || !s.HasLeader() {
+			if term != 0 && s.leader.Term() != term {
+				s.waiters.giveUp(w)
+				return nil, errs.ErrNotLeader
+			}
+			if term != 0 || cc.GetType() == raftpb.ConfChangeUpdateNode || !s.HasLeader() {
 				continue
 			}
 			repeated = true

@@ -39,6 +39,9 @@ type Config struct {
 	Member  Member
 	// ProposeAttributes puts a request into the log and waits until it is applied.
 	ProposeAttributes func(context.Context, *membershippb.ClusterMemberAttrSetRequest) error
+	// ProposeAsLeader proposes a change if this member leads in the given term, and waits until the change is applied
+	// or the term is over.
+	ProposeAsLeader func(context.Context, base.Term, *raftpb.ConfChange) error
 	// Progress reports how much of the log each member has. It returns false if this member is not the leader or ctx
 	// is done.
 	Progress func(ctx context.Context) (replica.Progress, bool)
