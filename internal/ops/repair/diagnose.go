@@ -17,8 +17,8 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// isDamage reports whether a startup error indicates corrupted files.
-func isDamage(err error) bool {
+// IsDamage reports whether a startup error indicates corrupted files.
+func IsDamage(err error) bool {
 	var format *encryption.FormatError
 	return errors.As(err, new(*revlog.CorruptError)) || errors.As(err, new(*checkpoint.CorruptError)) ||
 		errors.As(err, new(*wal.CorruptError)) || errors.As(err, new(*wal.ForeignError)) ||

@@ -21,7 +21,9 @@ import (
 
 // Config configures a Manager.
 type Config struct {
-	Enabled   bool // if false, only a snapshot that was already received is installed
+	Enabled bool // if false, only a snapshot that was already received is installed
+	// Rejoins is set if the caller replaces a member whose raft log is damaged; see ErrRejoin.
+	Rejoins   bool
 	Name      string
 	Peers     []string // URLs of other members, if no checkpoint can be read
 	FS        vfs.FS
@@ -45,6 +47,13 @@ type Manager struct {
 
 // New returns a Manager.
 func New(cfg Config) *Manager { return &Manager{cfg: cfg} }
+
+// ErrRejoin reports that the raft log is damaged, and that the leader has agreed to replace the member. No file has
+// been moved. Open returns it only if Config.Rejoins is set.
+var ErrRejoin = errors.New("the raft log is damaged, so this member must join again with a new ID")
+
+// ErrFailed is wrapped by the error of Open if the files are damaged and a repair has failed. It may succeed later.
+var ErrFailed = errors.New("no self-repair")
 
 // byHand is the advice that we give the operator when a repair fails.
 const byHand = "remove this member from the cluster and add it again with an empty data directory"
@@ -70,23 +79,25 @@ func (m *Manager) Open(ctx context.Context, open func() error) error {
 		)
 	} else {
 		damage = open()
-		if m.cfg.Enabled && isDamage(damage) {
+		if m.cfg.Enabled && IsDamage(damage) {
 			damage = open() // retry, in case it was a transient memory error
 		}
 		if damage == nil && waiting {
 			m.cfg.Logger.Warn("starting without a repair that had begun", zap.String("reason", m.job.Damage.Reason))
 			return m.drop()
 		}
-		if !m.cfg.Enabled || !isDamage(damage) {
+		if !m.cfg.Enabled || !IsDamage(damage) {
 			return damage
 		}
 	}
 	switch err := m.fetch(ctx, damage); {
 	case errors.Is(err, errAlone):
 		return damage
+	case errors.Is(err, ErrRejoin):
+		return fmt.Errorf("%w: %w", err, damage)
 	case err != nil:
 		m.cfg.Logger.Error("this member cannot repair itself", zap.Error(err))
-		return fmt.Errorf("%w (no self-repair: %w)", damage, err)
+		return fmt.Errorf("%w (%w: %w)", damage, ErrFailed, err)
 	}
 	if err := m.install(); err != nil {
 		return err
@@ -107,6 +118,9 @@ func (m *Manager) fetch(ctx context.Context, damage error) error {
 		if err := m.agree(ctx, j, startPatience); err != nil {
 			return err
 		}
+	}
+	if j.Kind == scrub.Identity && m.cfg.Rejoins {
+		return ErrRejoin
 	}
 	if j.Old == nil {
 		if j.Old, err = m.revisionLogs(); err == nil {
