@@ -96,3 +96,14 @@ func (d Dirs) Replaced(fsys vfs.FS) []string {
 	}
 	return all
 }
+
+// These names in the data directory belong to autopilot.
+const (
+	// AsidePrefix begins the name of each directory with the files of an earlier member. `etcdutl recover apply` uses
+	// it too.
+	AsidePrefix = "member.before-"
+	// FoundingSuffix marks the first member of a new cluster while it is being built.
+	FoundingSuffix = ".founding"
+	// UploadName is the file that holds a snapshot while it is being received and restored.
+	UploadName = "member.upload"
+)

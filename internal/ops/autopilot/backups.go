@@ -1,0 +1,147 @@
+package autopilot
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/ops/backup"
+)
+
+const (
+	// While a peer has no leader, it reads the repository after every backupPause. One reading may take backupTimeout.
+	backupPause   = 5 * time.Second
+	backupTimeout = time.Minute
+	// aliveTime is how long the repository must stay unchanged before a person may restore it. A running cluster
+	// rewrites its heartbeat more often than that.
+	aliveTime = backup.HeartbeatInterval + 15*time.Second
+)
+
+// backupView is one reading of the backup repository. It must not be modified. A nil view means that there is no
+// repository.
+type backupView struct {
+	repository *backup.Repository
+	readable   bool // the repository's key can decrypt the backups
+	// catalog is nil if the repository has not been read yet, or if err is set.
+	catalog   *backup.Catalog
+	err       error
+	latest    backup.Resolution
+	latestErr error
+	// quiet is for how long the repository has been readable and unchanged. If changed is set, that time began with a
+	// change rather than with the first reading.
+	quiet   time.Duration
+	changed bool
+}
+
+// problem returns why it is unknown whether there are backups, or "" if it is known.
+func (b *backupView) problem() string {
+	switch {
+	case b == nil || b.catalog != nil:
+		return ""
+	case b.err == nil:
+		return fmt.Sprintf("%s has not been read yet", b.repository)
+	}
+	return fmt.Sprintf("%s may hold backups and cannot be read (%v)", b.repository, b.err)
+}
+
+// exist reports whether the repository is known to hold backups. Files that are damaged or signed with another key
+// count too.
+func (b *backupView) exist() bool {
+	holdsData := func(g *backup.Generation) bool { return len(g.Bases)+len(g.Logs)+len(g.Problems) > 0 }
+	return b != nil && b.catalog != nil && slices.ContainsFunc(b.catalog.Generations, holdsData)
+}
+
+// hasHeartbeat and until describe the generation of the latest backup, which must exist.
+func (b *backupView) hasHeartbeat() bool { return b.catalog.Find(b.latest.Generation).Heartbeat != nil }
+func (b *backupView) until() time.Time   { return b.catalog.Find(b.latest.Generation).Until().Time() }
+
+// progress returns a text that changes whenever any cluster writes to the repository.
+func progress(c *backup.Catalog) string {
+	text := ""
+	for _, g := range c.Generations {
+		text += fmt.Sprintln(g.ID, g.Progress())
+	}
+	return text
+}
+
+// backupWatcher reads the repository in the background, so that a store that hangs delays nothing else. A nil watcher
+// stands for a peer without a repository.
+type backupWatcher struct {
+	repository *backup.Repository
+	readable   bool
+	life       *lifecycle.Group
+	now        func() time.Time
+	wanted     chan struct{}
+
+	mu     sync.Mutex
+	view   *backupView
+	readAt time.Time
+}
+
+// current returns the last reading if it is recent, and asks for another one.
+func (w *backupWatcher) current() *backupView {
+	if w == nil {
+		return nil
+	}
+	lifecycle.Signal(w.wanted)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.view == nil || w.isStale(w.readAt) {
+		return &backupView{repository: w.repository, readable: w.readable}
+	}
+	return w.view
+}
+
+func (w *backupWatcher) isStale(readAt time.Time) bool {
+	return w.now().Sub(readAt) > 2*backupPause+backupTimeout
+}
+
+// run reads the repository for as long as the current method is called, until the watcher's group stops.
+func (w *backupWatcher) run(guard *lifecycle.Guard) {
+	var seen string
+	var since, last time.Time
+	changed := false
+	for {
+		select {
+		case <-w.wanted:
+		case <-w.life.Done():
+			return
+		}
+		began := w.now()
+		view := &backupView{repository: w.repository, readable: w.readable}
+		ctx, cancel := w.life.WithTimeout(w.life.Context(), backupTimeout)
+		view.err = guard.Do("read the backup repository", func() error { return view.read(ctx, began) })
+		cancel()
+		switch {
+		case view.err != nil:
+			// A store that is down keeps a running cluster from writing too, so that time proves nothing.
+			view.catalog, since = nil, time.Time{}
+		case since.IsZero() || w.isStale(last):
+			seen, since, changed = progress(view.catalog), w.now(), false
+		case progress(view.catalog) != seen:
+			seen, since, changed = progress(view.catalog), w.now(), true
+		default:
+			view.quiet = began.Sub(since)
+		}
+		view.changed, last = changed, w.now()
+		w.mu.Lock()
+		w.view, w.readAt = view, last
+		w.mu.Unlock()
+		if !w.life.Sleep(w.life.Context(), backupPause) {
+			return
+		}
+	}
+}
+
+// read fills in the catalog and the latest restore point.
+func (b *backupView) read(ctx context.Context, now time.Time) (err error) {
+	b.catalog, err = b.repository.Catalog(ctx)
+	if err != nil {
+		return err
+	}
+	b.latest, b.latestErr = b.repository.Resolve(ctx, b.catalog, backup.Selector{}, now)
+	return nil
+}

@@ -1,0 +1,148 @@
+package autopilot
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/dustin/go-humanize/english"
+
+	"keelson/internal/ops/autopilot/control"
+	"keelson/internal/state/membership"
+)
+
+// describe returns the result of `etcdctl cluster status`.
+func (s *survey) describe() *control.Status {
+	out := &control.Status{}
+	live, conflict := s.chooseCluster()
+	for _, r := range s.listed() {
+		out.Peers = append(out.Peers, describePeer(r, live))
+	}
+	if live == nil {
+		out.Summary = "There is no working cluster: " + cmp.Or(conflict, s.self.Reason, "there is no leader") + "."
+		return out
+	}
+	// The members are placed as the cluster sees them, because this peer may be empty.
+	view := &survey{self: live, list: s.list, responses: s.responses}
+	voters := 0
+	for _, m := range live.Members {
+		at := view.place(m)
+		if at.seat == "" {
+			out.Peers = append(out.Peers, s.describeUnlisted(m, live))
+		}
+		if !m.IsLearner {
+			voters++
+		}
+	}
+	out.Cluster, out.Generation = live.Cluster.String(), live.Lineage.Generation
+	out.Open, out.FailureTolerance = s.isOpen(live), live.Tolerance
+	problem := s.firstProblem(out.Peers, live, voters)
+	switch {
+	case !out.Open:
+		out.Summary = "The cluster is not open yet: " + cmp.Or(live.Reason, problem) + "."
+	case problem != "":
+		out.Summary = fmt.Sprintf("The cluster is serving and %s, but %s.", canLose(live.Tolerance), problem)
+	default:
+		out.Healthy = true
+		out.Summary = fmt.Sprintf("The cluster is healthy: it has %s and %s.",
+			english.Plural(voters, "voter", ""), canLose(live.Tolerance))
+	}
+	return out
+}
+
+func canLose(tolerance int) string {
+	if tolerance == 0 {
+		return "cannot lose another member"
+	}
+	return "can lose " + english.Plural(tolerance, "member", "")
+}
+
+// firstProblem returns what keeps a cluster with a leader from being healthy, or "" if nothing does.
+func (s *survey) firstProblem(peers []control.Peer, live *status, voters int) string {
+	for _, peer := range peers {
+		name := cmp.Or(peer.Name, address(peer.URL))
+		switch {
+		case !peer.Listed:
+			return name + " is a member that is not in --peers"
+		case peer.State == control.Silent:
+			return name + " does not respond"
+		case peer.State == control.Unmanaged || peer.State == control.Foreign:
+			return peer.Reason
+		case peer.State != control.Serving:
+			return fmt.Sprintf("%s is %s", name, peer.State)
+		case peer.Cluster != live.Cluster.String():
+			return name + " belongs to another cluster"
+		}
+	}
+	for _, r := range s.listed() {
+		if !slices.Equal(r.status.List, s.list) {
+			return fmt.Sprintf("%s and %s do not have the same --peers", s.self.Name, r.status.Name)
+		}
+		if r.status.Reason != "" {
+			return r.status.Reason
+		}
+	}
+	if live.Tolerance < voters-membership.Quorum(voters) {
+		return "the leader cannot replicate to every voter"
+	}
+	return ""
+}
+
+// describePeer describes a response. The live argument is a member of the cluster that has a leader, or nil.
+func describePeer(r response, live *status) control.Peer {
+	peer := control.Peer{URL: r.url, Listed: r.listed, State: r.state}
+	st := r.status
+	if st == nil {
+		peer.Reason = address(r.url) + " " + r.problem
+		if live == nil {
+			return peer
+		}
+		for _, m := range live.Members {
+			if slices.Contains(m.PeerURLs, r.url) {
+				peer.Name, peer.Role = m.Name, live.roleOf(m)
+			}
+		}
+		return peer
+	}
+	peer.State, peer.Reason, peer.Name, peer.Kept = st.State, st.Reason, st.Name, st.Kept
+	if st.Member != 0 {
+		peer.Member, peer.Cluster = st.Member.String(), st.Cluster.String()
+	}
+	witness := st
+	if live != nil && live.sameCluster(&st.Identity) {
+		witness = live
+	}
+	if m, ok := witness.member(st.Member); ok {
+		peer.Role = witness.roleOf(m)
+	}
+	if st.Order != nil {
+		peer.Order = st.Order.Cluster.String()
+	}
+	if st.Failure.Order != 0 {
+		peer.FailedOrder, peer.Failure = st.Failure.Order.String(), st.Failure.Text
+	}
+	return peer
+}
+
+func (s *survey) describeUnlisted(m membership.Member, live *status) control.Peer {
+	peer := control.Peer{State: control.Silent, Name: m.Name, Role: live.roleOf(m)}
+	for _, r := range s.responses {
+		if slices.Contains(m.PeerURLs, r.url) && (peer.URL == "" || r.status != nil) {
+			peer = describePeer(r, live)
+		}
+	}
+	if peer.URL == "" && len(m.PeerURLs) > 0 {
+		peer.URL = m.PeerURLs[0]
+	}
+	return peer
+}
+
+func (info *Info) roleOf(m membership.Member) string {
+	switch {
+	case m.ID == info.Leader:
+		return "leader"
+	case m.IsLearner:
+		return "learner"
+	}
+	return "voter"
+}

@@ -1,0 +1,391 @@
+package autopilot
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/encryption/keyring"
+	"keelson/internal/storage/wal"
+)
+
+const (
+	recordName     = "autopilot"
+	lockName       = "LOCK"
+	stampLayout    = "20060102T150405Z"
+	maxRecordBytes = 64 << 10
+
+	// At most maxDamagedPerDay damaged raft logs are replaced within a day, because a disk that keeps damaging files
+	// needs a person.
+	maxDamagedPerDay = 2
+)
+
+// record is the content of member/autopilot. It moves with the member's files.
+type record struct {
+	// Closed is set until the member has seen its cluster open.
+	Closed bool `json:"closed,omitempty"`
+	// Former is the cluster from which the member's cluster was recovered.
+	Former base.ClusterID `json:"former,omitzero"`
+	// Address is the listed URL at which the member last found itself.
+	Address string `json:"address,omitempty"`
+	// Aside is the name under which the files are being set aside. It is stored before the first file moves.
+	Aside string `json:"aside,omitempty"`
+	// SupersededIn is set if the files were set aside because this generation continued without them.
+	SupersededIn base.GenerationID `json:"superseded_in,omitzero"`
+}
+
+// disk is the data directory of a member that is not running. Every change is made in steps that the resume method
+// completes after a crash.
+type disk struct {
+	fs   vfs.FS
+	dirs datadir.Dirs
+}
+
+// building returns the directories in which the first member of a new cluster is built. A separate raft log is built
+// in a subdirectory, because its own directory may be a mount point.
+func (d disk) building() datadir.Dirs {
+	b := d.dirs.WithSuffix(datadir.FoundingSuffix)
+	if !d.dirs.WALInside() {
+		b.WAL = path.Join(d.dirs.WAL, path.Base(b.Member))
+	}
+	return b
+}
+
+func (d disk) uploadFile() string { return path.Join(d.dirs.Data, datadir.UploadName) }
+
+// list is like FS.List, but returns no names if the directory does not exist.
+func (d disk) list(dir string) ([]string, error) {
+	names, err := d.fs.List(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return names, err
+}
+
+// isEmpty reports whether the directories certainly hold no data. It knows the few files that exist before a raft log
+// does, and takes everything else for data.
+func (d disk) isEmpty() (bool, error) {
+	if err := errors.Join(d.dirs.CheckFinished(d.fs), d.dirs.CheckWALDir(d.fs)); err != nil {
+		return false, err
+	}
+	if d.dirs.HasDB(d.fs) || d.dirs.Fenced(d.fs) {
+		return false, nil
+	}
+	harmless := []string{lockName, recordName, keyring.FileName, "snap", "wal"}
+	isOther := func(name string) bool { return !slices.Contains(harmless, strings.TrimSuffix(name, ".tmp")) }
+	for _, check := range []struct {
+		dir    string
+		isData func(name string) bool
+	}{
+		{d.dirs.Member, isOther},
+		{d.dirs.Checkpoints, func(name string) bool { return name != path.Base(d.dirs.DB()) }},
+		{d.dirs.WAL, isRaftLogFile},
+		{path.Join(d.dirs.Member, "wal"), isRaftLogFile},
+	} {
+		names, err := d.list(check.dir)
+		if err != nil || slices.ContainsFunc(names, check.isData) {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+func isRaftLogFile(name string) bool {
+	return strings.Contains(name, ".wal") && !strings.HasSuffix(name, ".tmp")
+}
+
+// isBlank reports whether the member has an ID but has never stored an entry or a snapshot.
+func (d disk) isBlank() bool {
+	log, err := wal.Verify(d.fs, d.dirs.WAL, nil)
+	if err != nil || len(log.Metadata) == 0 || log.LastIndex != 0 || d.dirs.HasDB(d.fs) {
+		return false
+	}
+	applied, err := checkpoint.List(d.fs, d.dirs.Checkpoints)
+	return err == nil && !slices.ContainsFunc(applied, func(index base.Index) bool { return index > 0 })
+}
+
+// identity returns what the raft log says about a member that cannot start. The result is zero if it says nothing.
+func (d disk) identity() (id Identity) {
+	log, _ := wal.Verify(d.fs, d.dirs.WAL, nil) // The metadata comes first, so it survives most damage.
+	member, cluster, err := wal.ParseMetadata(log.Metadata)
+	if err != nil || len(log.Metadata) == 0 {
+		return id
+	}
+	// Whatever else cannot be read stays unknown.
+	origin, _ := wal.ParseOrigin(log.Metadata)
+	first, _ := wal.ParseFirstRevision(log.Metadata)
+	id = Identity{Member: member, Cluster: cluster, FirstRevision: first, Origin: origin.Digest}
+	id.Lineage.ID = d.mark().Generation
+	return id
+}
+
+func (d disk) mark() wal.Mark {
+	mark, _ := wal.ReadMark(d.fs, path.Join(d.dirs.Checkpoints, wal.MarkName)) // A damaged mark says nothing.
+	return mark
+}
+
+// load returns the record of a member that has data. A member without one has run without autopilot, so its cluster
+// is open, unless etcdutl has just created it.
+func (d disk) load() (record, error) {
+	rec, err := d.read(d.dirs.Member)
+	switch {
+	case err == nil:
+		return rec, nil
+	case !errors.Is(err, fs.ErrNotExist):
+		return record{Closed: true}, nil // It opens again as soon as a peer says so, or all peers are voters.
+	case d.mark().Term != 1 || d.identity().Origin == "":
+		return record{}, nil
+	}
+	rec = record{Closed: true}
+	return rec, d.save(d.dirs.Member, rec)
+}
+
+func (d disk) read(member string) (rec record, err error) {
+	b, err := vfs.ReadFile(d.fs, path.Join(member, recordName), maxRecordBytes)
+	if err == nil {
+		err = json.Unmarshal(b, &rec)
+	}
+	if err == nil && rec.Aside != "" && (rec.Aside != path.Base(rec.Aside) || !isAside(rec.Aside)) {
+		err = fmt.Errorf("%q is not a name for files that are set aside", rec.Aside)
+	}
+	return rec, err
+}
+
+func isAside(name string) bool {
+	return strings.HasPrefix(name, datadir.AsidePrefix) || strings.HasPrefix(name, datadir.ReplacedPrefix)
+}
+
+// save durably replaces the record in a member's directory, which must exist.
+func (d disk) save(member string, rec record) error {
+	b, err := json.Marshal(rec)
+	if err != nil {
+		return err
+	}
+	name := path.Join(member, recordName)
+	if err := vfs.WriteFile(d.fs, name+".tmp", append(b, '\n')); err != nil {
+		return err
+	}
+	return vfs.Move(d.fs, name+".tmp", name)
+}
+
+// prepare stores the record of a member that is about to create its raft log.
+func (d disk) prepare(rec record) error {
+	if err := d.makeDir(d.dirs.Member); err != nil {
+		return err
+	}
+	return d.save(d.dirs.Member, rec)
+}
+
+func (d disk) makeDir(dir string) error {
+	if err := d.fs.MkdirAll(dir); err != nil {
+		return err
+	}
+	return vfs.SyncParents(d.fs, dir)
+}
+
+// kept returns the directories with files that were set aside. Errors are left for isEmpty to report.
+func (d disk) kept() []string {
+	names, _ := d.list(d.dirs.Data)
+	var dirs []string
+	for _, name := range names {
+		if isAside(name) && len(dirs) < maxListed {
+			dirs = append(dirs, path.Join(d.dirs.Data, name))
+		}
+	}
+	return dirs
+}
+
+// checkDamageLimit returns an error if too many damaged directories were set aside within the last day.
+func (d disk) checkDamageLimit(now time.Time) error {
+	recent := 0
+	for _, dir := range d.dirs.Replaced(d.fs) {
+		stamp, _, _ := strings.Cut(strings.TrimPrefix(path.Base(dir), datadir.ReplacedPrefix), "-")
+		at, err := time.Parse(stampLayout, stamp)
+		if err == nil && now.Sub(at) < 24*time.Hour {
+			recent++
+		}
+	}
+	if recent >= maxDamagedPerDay {
+		return fmt.Errorf("damaged files were already replaced %d times within a day; replace the disk", recent)
+	}
+	return nil
+}
+
+// setAside empties the directories, and returns where the files are now. It returns "" if they held nothing.
+func (d disk) setAside(why departure, generation base.GenerationID, now time.Time) (string, error) {
+	lock, err := d.fs.Lock(path.Join(d.dirs.Member, lockName))
+	if err != nil {
+		return "", err
+	}
+	if err := lock.Close(); err != nil { // Windows cannot rename a directory with an open file.
+		return "", err
+	}
+	prefix := datadir.AsidePrefix
+	if why.damaged {
+		prefix = datadir.ReplacedPrefix
+	}
+	names, err := d.list(d.dirs.Data)
+	if err != nil {
+		return "", err
+	}
+	first := prefix + now.UTC().Format(stampLayout)
+	rec := record{Aside: first}
+	for n := 2; slices.Contains(names, rec.Aside); n++ { // The clock may have been set back.
+		rec.Aside = fmt.Sprintf("%s-%d", first, n)
+	}
+	blank := !why.damaged && d.isBlank()
+	if why.superseded && !blank {
+		rec.SupersededIn = generation
+	}
+	if err := d.save(d.dirs.Member, rec); err != nil {
+		return "", err
+	}
+	if err := d.moveAside(rec.Aside); err != nil {
+		return "", err
+	}
+	if blank {
+		return "", d.removeAside(rec.Aside)
+	}
+	return path.Join(d.dirs.Data, rec.Aside), d.removeOlderCopies(rec)
+}
+
+// moveAside moves the member's directory last, because it holds the record that says to go on after a crash.
+func (d disk) moveAside(name string) error {
+	if !d.dirs.WALInside() {
+		if err := d.moveRaftLog(d.dirs.WAL, path.Join(d.dirs.WAL, name)); err != nil {
+			return err
+		}
+	}
+	return vfs.Move(d.fs, d.dirs.Member, path.Join(d.dirs.Data, name))
+}
+
+// moveRaftLog moves the files of a raft log between two directories on one file system.
+func (d disk) moveRaftLog(from, to string) error {
+	names, err := d.list(from)
+	if err != nil || names == nil {
+		return err
+	}
+	if err := d.makeDir(to); err != nil {
+		return err
+	}
+	for _, name := range names {
+		if !isRaftLogFile(name) {
+			continue
+		}
+		if err := d.fs.Rename(path.Join(from, name), path.Join(to, name)); err != nil {
+			return err
+		}
+	}
+	return errors.Join(d.fs.SyncDir(to), d.fs.SyncDir(from))
+}
+
+// removeOlderCopies deletes the earlier directories that the same generation has superseded, so that a member that is
+// removed again and again does not fill its disk. No other data is ever deleted.
+func (d disk) removeOlderCopies(newest record) error {
+	if newest.SupersededIn == 0 {
+		return nil
+	}
+	for _, dir := range d.kept() {
+		rec, err := d.read(dir)
+		if err != nil || path.Base(dir) == newest.Aside || rec.SupersededIn != newest.SupersededIn {
+			continue
+		}
+		if err := d.removeAside(path.Base(dir)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d disk) removeAside(name string) error {
+	return errors.Join(d.fs.RemoveAll(path.Join(d.dirs.WAL, name)), d.fs.RemoveAll(path.Join(d.dirs.Data, name)))
+}
+
+// discardBuilding removes a member that was not completely built.
+func (d disk) discardBuilding() error {
+	b := d.building()
+	return errors.Join(d.fs.RemoveAll(b.WAL), d.fs.RemoveAll(b.Member))
+}
+
+// install puts a completely built member in the place of the current files. Storing its record is the point of no
+// return: without that, a crash between the two renames would leave a directory that looks empty.
+func (d disk) install(rec record, now time.Time) error {
+	b := d.building()
+	if err := errors.Join(vfs.SyncParents(d.fs, b.WAL), vfs.SyncParents(d.fs, b.Member)); err != nil {
+		return err
+	}
+	if err := d.save(b.Member, rec); err != nil {
+		return err
+	}
+	return d.resume(now)
+}
+
+// resume completes an interrupted setAside or install, and otherwise removes the remains of an interrupted build.
+func (d disk) resume(now time.Time) error {
+	if rec, err := d.read(d.dirs.Member); err == nil && rec.Aside != "" && d.isInterrupted(rec) {
+		if err := d.moveAside(rec.Aside); err != nil {
+			return err
+		}
+	}
+	b := d.building()
+	_, err := d.read(b.Member)
+	if errors.Is(err, fs.ErrNotExist) {
+		return d.discardBuilding()
+	}
+	if err != nil {
+		return err
+	}
+	if err := d.clear(now); err != nil {
+		return err
+	}
+	if !d.dirs.WALInside() {
+		if err := d.moveRaftLog(b.WAL, d.dirs.WAL); err != nil {
+			return err
+		}
+	}
+	if err := vfs.Move(d.fs, b.Member, d.dirs.Member); err != nil {
+		return err
+	}
+	return d.discardBuilding()
+}
+
+// isInterrupted reports whether files whose record names a directory were on their way there. An operator who moves
+// the files back brings the same record along, but then a separate raft log has no directory of that name, and a raft
+// log inside the member's directory needs no second step.
+func (d disk) isInterrupted(rec record) bool {
+	if d.dirs.WALInside() {
+		return false
+	}
+	names, _ := d.list(path.Join(d.dirs.WAL, rec.Aside)) // After an error the member reports its missing raft log.
+	return slices.ContainsFunc(names, isRaftLogFile)
+}
+
+// clear makes way for a new member's directory. If the old one is gone, the files of a separate raft log already belong
+// to the new member.
+func (d disk) clear(now time.Time) error {
+	_, err := d.fs.Stat(d.dirs.Member)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	empty, err := d.isEmpty()
+	switch {
+	case err != nil:
+		return err
+	case empty:
+		return errors.Join(d.fs.RemoveAll(d.dirs.Member), d.fs.SyncDir(d.dirs.Data))
+	}
+	_, err = d.setAside(departure{}, 0, now)
+	return err
+}

@@ -1,0 +1,132 @@
+package autopilot
+
+import (
+	"fmt"
+	"slices"
+)
+
+// chooseCluster returns a member of the cluster that an empty peer should join. If several clusters have a leader but
+// none is to be preferred, it returns nil and the reason.
+func (s *survey) chooseCluster() (*status, string) {
+	var best *status
+	for _, st := range s.liveClusters() {
+		switch {
+		case best == nil || s.prevails(st, best):
+			best = st
+		case !s.prevails(best, st):
+			return nil, fmt.Sprintf("%s and %s belong to different clusters, and both have a leader; "+
+				"stop the members of one of them", best.title(), st.title())
+		}
+	}
+	return best, ""
+}
+
+// prevails reports whether the cluster of one peer takes precedence over the cluster of another. A cluster that has
+// never opened has served no client, so it gives way. Of two such clusters, the one that began at the higher revision
+// prevails, because it was restored later or the other one is empty.
+func (s *survey) prevails(a, b *status) bool {
+	switch {
+	case s.isOpen(b):
+		return false
+	case s.isOpen(a):
+		return true
+	case a.FirstRevision != b.FirstRevision:
+		return a.FirstRevision > b.FirstRevision
+	}
+	return a.Cluster < b.Cluster
+}
+
+// invitation returns a member of the cluster that has added this empty peer, or nil if there is none.
+func (s *survey) invitation() *status {
+	inviting := s.statuses(func(st *status) bool {
+		_, added := st.member(s.self.Run)
+		return added && st.hasLeader()
+	})
+	if len(inviting) == 0 {
+		return nil
+	}
+	return inviting[0]
+}
+
+// mayOpen reports whether this peer's cluster may serve clients. It may once every peer has been a voter, because
+// from then on its quorum is a majority of the peers. A second cluster, whose disks may be hidden behind an unmounted
+// volume or a partition, needs such a majority too.
+func (s *survey) mayOpen() bool {
+	if s.isOpen(s.self) {
+		return true
+	}
+	return len(s.list) > 0 && len(s.seatsWithoutVoter()) == 0
+}
+
+// seatsWithoutVoter returns the listed URLs that no voter of this peer's cluster occupies.
+func (s *survey) seatsWithoutVoter() []string {
+	seats := slices.Clone(s.list)
+	for _, m := range s.self.Members {
+		if !m.IsLearner {
+			seat := s.place(m).seat
+			seats = slices.DeleteFunc(seats, func(url string) bool { return url == seat })
+		}
+	}
+	return seats
+}
+
+// departure is a reason for a peer to give up its files and join as a new member.
+type departure struct {
+	why string
+	// superseded means that a cluster with a leader continues the same history, so the files hold nothing of their own.
+	superseded bool
+	// damaged means that the files cannot be read, so nobody knows what they hold.
+	damaged bool
+}
+
+// reasonToLeave returns why this peer should give up its files, or nil if it should keep them. The halt is nil while
+// the member runs. A peer leaves only for a cluster that has a leader, because otherwise its files may be the best
+// that are left.
+func (s *survey) reasonToLeave(halt *Halt) *departure {
+	self := s.self
+	if self.Address == "" {
+		return nil // It could not join again.
+	}
+	ownLive := s.fellows((*status).hasLeader)
+	switch {
+	case slices.ContainsFunc(ownLive, func(st *status) bool { return st.AskerRemoved }):
+		return &departure{why: "this member was removed from its cluster", superseded: true}
+	case len(ownLive) > 0 && halt.is(LostLog):
+		return &departure{why: "this member's raft log lacks entries that it had acknowledged", superseded: true}
+	case len(ownLive) > 0 && halt.is(DamagedLog):
+		return &departure{why: "this member's raft log is damaged", damaged: true}
+	}
+	for _, other := range s.liveClusters() {
+		switch {
+		case other.sameCluster(&self.Identity) || other.Address == "":
+		case len(ownLive) == 0 && other.succeeds(&self.Identity):
+			return &departure{why: fmt.Sprintf("cluster %s has replaced this member's cluster", other.Cluster)}
+		case self.Cluster != 0 && s.prevails(other, self):
+			return &departure{why: fmt.Sprintf("this member's cluster never opened, and cluster %s has a leader", other.Cluster)}
+		}
+	}
+	return nil
+}
+
+// stranger describes a listed peer that has the data of another cluster than this peer's. It returns "" if there is
+// no such peer.
+func (s *survey) stranger() string {
+	for _, r := range s.listed() {
+		st := r.status
+		if st == nil || st.Cluster == 0 || st.sameCluster(&s.self.Identity) || s.self.succeeds(&st.Identity) {
+			continue
+		}
+		return fmt.Sprintf("%s has the data of %s, but %s has the data of %s. Nothing was changed; "+
+			"where the data is not wanted, stop the member, move its data directory away and start it again",
+			s.self.title(), s.self.history(), st.title(), st.history())
+	}
+	return ""
+}
+
+// history names the cluster and the generation in messages.
+func (id *Identity) history() string {
+	if id.Lineage.ID == 0 {
+		return "cluster " + id.Cluster.String()
+	}
+	return fmt.Sprintf("cluster %s, generation %s", id.Cluster, id.Lineage.ID)
+}

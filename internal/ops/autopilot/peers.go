@@ -1,0 +1,199 @@
+package autopilot
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"syscall"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/ops/autopilot/control"
+)
+
+// PeerPath is where a peer serves its status on the peer port. Like etcd's /members, it is served to everyone who
+// passes the TLS check, and holds no keys or values. It changes nothing, and a peer believes only what it has fetched
+// itself from an address that it knows.
+const PeerPath = "/keelson/v1/peer"
+
+const (
+	maxStatusBytes = 256 << 10
+	// maxListed limits the unlisted URLs that are asked, and the directories that a status names.
+	maxListed = 32
+)
+
+// PeerHandler returns the handler for PeerPath.
+func (p *Pilot) PeerHandler() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			http.Error(w, "Method Not Allowed", http.StatusMethodNotAllowed)
+			return
+		}
+		st, m := p.selfAndMember()
+		asker, err := strconv.ParseUint(r.URL.Query().Get("member"), 16, 64)
+		st.AskerRemoved = err == nil && m != nil && m.IsRemoved(base.MemberID(asker))
+		writeJSON(w, http.StatusOK, st)
+	})
+}
+
+func writeJSON(w http.ResponseWriter, code int, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(code)
+	_ = json.NewEncoder(w).Encode(v) // This fails only if the caller is gone.
+}
+
+// ask surveys the listed peers, and the members that are registered with other URLs.
+func (p *Pilot) ask(ctx context.Context) *survey {
+	self := p.self()
+	p.mu.Lock()
+	s := &survey{list: p.mu.list}
+	urls := slices.Concat(s.list, unlistedURLs(s.list, p.mu.others, self))
+	p.mu.Unlock()
+	asker := self.Member
+	if self.Empty {
+		asker = self.Run
+	}
+	s.responses = make([]response, len(urls))
+	var wg sync.WaitGroup
+	for i, url := range urls {
+		r := &s.responses[i]
+		*r = response{url: url, listed: i < len(s.list), state: control.Silent, problem: "does not respond"}
+		if url == self.Address && slices.Contains(p.cfg.PeerURLs, url) {
+			r.status, r.state, r.problem = self, "", "" // Behind NAT, a machine may be unable to reach its own address.
+			continue
+		}
+		wg.Go(func() { p.cfg.Guard.Run("ask a peer", func() { p.askOne(ctx, r, asker) }) })
+	}
+	wg.Wait()
+
+	s.self = p.self()
+	for i := range s.responses {
+		if r := &s.responses[i]; r.status != nil && r.status.Run == s.self.Run {
+			s.self.AskerRemoved = s.self.AskerRemoved || r.status.AskerRemoved
+			r.status = s.self
+		}
+	}
+	// An empty peer learns from the others where else the members are.
+	others := unlistedURLs(s.list, nil, s.statuses(func(st *status) bool { return slices.Contains(s.list, st.Address) })...)
+	p.mu.Lock()
+	p.mu.others = others
+	p.mu.Unlock()
+	return s
+}
+
+// unlistedURLs returns the known URLs and those of the peers' members, without the listed ones.
+func unlistedURLs(list, known []string, peers ...*status) []string {
+	urls := slices.Clone(known)
+	for _, st := range peers {
+		for _, m := range st.Members {
+			urls = append(urls, m.PeerURLs...)
+		}
+	}
+	urls = slices.DeleteFunc(urls, func(url string) bool { return slices.Contains(list, url) })
+	slices.Sort(urls)
+	urls = slices.Compact(urls)
+	return urls[:min(len(urls), maxListed)]
+}
+
+// askOne fills in a response.
+func (p *Pilot) askOne(ctx context.Context, r *response, asker base.MemberID) {
+	ctx, cancel := p.life.WithTimeout(ctx, p.cfg.Timeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.url+PeerPath+"?member="+asker.String(), nil)
+	if err != nil {
+		return
+	}
+	resp, err := p.cfg.HTTP.RoundTrip(req)
+	if err != nil {
+		r.problem += describeFailure(ctx, err)
+		return
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxStatusBytes))
+	if err != nil {
+		return
+	}
+	st := new(status)
+	switch {
+	case resp.StatusCode == http.StatusNotFound:
+		r.state, r.problem = control.Unmanaged, "runs etcd, or Keelson without --peers"
+	case resp.StatusCode != http.StatusOK || json.Unmarshal(body, st) != nil || st.Run == 0:
+		r.state, r.problem = control.Foreign, fmt.Sprintf("sends an invalid response (HTTP status %d)", resp.StatusCode)
+	case st.Token != p.token:
+		r.state, r.problem = control.Foreign, "has another --initial-cluster-token"
+	default:
+		r.status, r.state, r.problem = st, "", ""
+	}
+}
+
+// describeFailure returns the cause of a failed request in parentheses, if it suggests a wrong configuration. Other
+// causes are left out, because they vary from one attempt to the next.
+func describeFailure(ctx context.Context, err error) string {
+	netErr, isNet := errors.AsType[*net.OpError](err)
+	switch {
+	case errors.As(err, new(*net.DNSError)):
+		return " (its name does not resolve)"
+	case ctx.Err() != nil, errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
+		return ""
+	case isNet && netErr.Op != "remote error":
+		return ""
+	}
+	return fmt.Sprintf(" (%v)", err)
+}
+
+// locate finds this peer in the list, and marks the responses of peers that take themselves for another one. It
+// reports whether this peer's address has changed, in which case the survey is out of date.
+func (p *Pilot) locate(s *survey) (changed bool) {
+	current, found := s.self.Address, p.findSelf(s)
+	// A name can lead to the wrong machine while DNS lags, so a listed address is not given up at once.
+	if found == current || slices.Contains(s.list, current) && p.timers.held("address", found) < settleTime {
+		s.markImpostors()
+		return false
+	}
+	p.publish(func(st *status) { st.Address = found })
+	if found != "" {
+		p.cfg.Logger.Info("autopilot: this machine is in the list of peers", zap.String("address", found))
+	}
+	return true
+}
+
+// findSelf returns the listed URL of this peer, or "" if there is none.
+func (p *Pilot) findSelf(s *survey) string {
+	for _, url := range p.cfg.PeerURLs {
+		if slices.Contains(s.list, url) {
+			return url
+		}
+	}
+	found, isSilent := "", false
+	for _, r := range s.listed() {
+		switch {
+		case r.status == s.self && (found == "" || r.url == s.self.Address):
+			found = r.url
+		case r.url == s.self.Address:
+			isSilent = r.state == control.Silent
+		}
+	}
+	if found == "" && isSilent {
+		return s.self.Address
+	}
+	return found
+}
+
+// markImpostors discards the responses of peers that were reached under a listed URL that is not their own.
+func (s *survey) markImpostors() {
+	for i := range s.listed() {
+		r := &s.responses[i]
+		if r.status != nil && r.status.Address != "" && r.status.Address != r.url && slices.Equal(r.status.List, s.list) {
+			r.state, r.problem = control.Foreign, "leads to "+r.status.title()
+			r.status = nil
+		}
+	}
+}

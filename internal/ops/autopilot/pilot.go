@@ -1,0 +1,550 @@
+package autopilot
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/vfs"
+	"keelson/internal/consensus/bootstrap"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/ops/autopilot/control"
+	"keelson/internal/ops/backup"
+	"keelson/internal/ops/repair"
+	"keelson/internal/state/membership"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/encryption"
+)
+
+const (
+	// roundPause is the time between two surveys. While a member is joining, quickPause is used instead.
+	roundPause = time.Second
+	quickPause = 250 * time.Millisecond
+	// retryPause is how long a peer waits before it repeats a failed recovery or repair.
+	retryPause = time.Minute
+	// A reason for waiting is logged once it has lasted for logDelay, and again after every logReminder.
+	logDelay    = 3 * time.Second
+	logReminder = 5 * time.Minute
+)
+
+// Config configures a Pilot.
+type Config struct {
+	Name  string
+	Token string // --initial-cluster-token
+	// List returns the normalized and sorted URLs of the peers. It is called in every round.
+	List func() ([]string, error)
+	// PeerURLs are the advertised peer URLs. If there are none, the listed URL at which the peer finds itself is used.
+	PeerURLs []string
+	// RestartOnMove is set if the member's client URLs depend on Start.Address.
+	RestartOnMove bool
+	MaxLearners   int
+	Policy        Policy
+
+	Host Host
+	FS   vfs.FS
+	Dirs datadir.Dirs
+	// Unlock returns the data keys of the member in a directory, and NewKeys creates them for a new member. Both return
+	// nil keys if files are not encrypted.
+	Unlock, NewKeys func(context.Context, datadir.Dirs) (*encryption.Keys, error)
+
+	// Store is the backup repository, or nil if there is none. BackupKey is nil if the backups are in plaintext. It is
+	// the restore key if CanDecrypt is set, and the member key otherwise.
+	Store      backup.Store
+	BackupKey  *backup.Key
+	CanDecrypt bool
+	// IsRoot checks credentials against --auth-file. It is nil without that flag.
+	IsRoot func(Credentials) bool
+
+	// HTTP sends requests to peers, each of which may take up to Timeout.
+	HTTP    http.RoundTripper
+	Timeout time.Duration
+	// NewID returns a random number other than 0. It is called from many goroutines.
+	NewID  func() uint64
+	Clock  clock.Clock
+	Logger *zap.Logger
+	Guard  *lifecycle.Guard // may be nil
+}
+
+// Host runs the member and owns the listeners. The Pilot calls one method at a time, and stops what that method has
+// started before it calls the next.
+type Host interface {
+	// Start starts the member. It returns a *Halt if the files cannot be used.
+	Start(context.Context, Start) (Member, error)
+	// Idle serves the Pilot's handlers while there is no member.
+	Idle(context.Context) (stop func(), err error)
+}
+
+// Start holds the parameters of Host.Start.
+type Start struct {
+	// Address is the listed URL of this machine, or "" if it is not known yet.
+	Address string
+	// Plan is the identity of a member that has no raft log yet. It is nil for a member with data.
+	Plan *bootstrap.Plan
+}
+
+// Member is a running member. Info, IsRemoved and IsRoot are called from any goroutine, also after Stop.
+type Member interface {
+	Info() Info
+	IsRemoved(base.MemberID) bool
+	// IsRoot reports whether the credentials are those of a stored user with the root role.
+	IsRoot(Credentials) bool
+	// Dial makes raft connect to another member at the given URLs, whatever the membership says.
+	Dial(id base.MemberID, urls []string)
+	// Progress returns the state of replication, or false if this member is not the leader. RecentActive is set only
+	// for members that are also connected.
+	Progress(context.Context) (replica.Progress, bool)
+	// Apply makes a change, provided that this member leads in the given term and the membership is still the given
+	// one. It returns when the change is applied or the term is over.
+	Apply(ctx context.Context, term base.Term, members []membership.Member, c Change) error
+	// Ended delivers the reason why the member must be stopped: a *Halt, repair.ErrRestart or a fatal error.
+	Ended() <-chan error
+	Stop()
+}
+
+// Halt is the error of a member that cannot run with its files. The process goes on without it.
+type Halt struct {
+	Kind HaltKind
+	Err  error
+}
+
+func (h *Halt) Error() string { return h.Err.Error() }
+func (h *Halt) Unwrap() error { return h.Err }
+
+func (h *Halt) is(kind HaltKind) bool { return h != nil && h.Kind == kind }
+
+// HaltKind says what can be done about a Halt.
+type HaltKind int
+
+// The kinds of halts.
+const (
+	// Unusable means that the files stay until a peer shows that they are obsolete, or a person moves them.
+	Unusable HaltKind = iota
+	// Removed means that the member was removed from its cluster.
+	Removed
+	// LostLog means that the disk was rolled back, so the member must not use its ID again.
+	LostLog
+	// Damaged means that the files are damaged. The next startup will ask the leader for a repair.
+	Damaged
+	// DamagedLog means that the raft log is damaged, and that the leader has agreed to replace the member.
+	DamagedLog
+)
+
+// Pilot manages one peer. Its exported methods may be called from any goroutine.
+type Pilot struct {
+	cfg     Config
+	token   string
+	disk    disk
+	life    *lifecycle.Group
+	backups *backupWatcher // nil without a repository
+	orders  chan submission
+	// uploading and checking hold a token while a snapshot is received and while a password is checked.
+	uploading, checking chan struct{}
+	closed              atomic.Bool // the member's cluster has not opened yet
+
+	// These fields belong to the goroutine that calls Run.
+	member     Member // nil if it is not running
+	startedAt  string // the Start.Address of the member
+	stopIdle   func() // nil unless the host is idle
+	halt       *Halt
+	record     record
+	saved      record
+	unread     []string // a changed list that has been read only once
+	listErr    error
+	timers     timers
+	horizon    horizon
+	detours    map[base.MemberID]bool // members that are dialed at another URL than their registered one
+	order      *order
+	retryAt    time.Time // when a failed automatic order may be repeated
+	leaveAt    time.Time // when a failed attempt to set the files aside may be repeated
+	hurry      bool      // the next round follows after quickPause
+	restartAt  time.Time // when a damaged member may be restarted again
+	examineAt  time.Time // when this survivor may read its data again
+	examineErr error
+	logged     string
+	loggedAt   time.Time
+
+	mu struct {
+		sync.Mutex
+		status  status
+		member  Member
+		list    []string
+		others  []string // members' URLs that are not listed
+		actions map[Action]int64
+	}
+}
+
+// New returns a Pilot. It starts no goroutines.
+func New(cfg Config) *Pilot {
+	p := &Pilot{
+		cfg:       cfg,
+		token:     fmt.Sprintf("%.16x", sha256.Sum256([]byte("keelson peers "+cfg.Token))),
+		disk:      disk{cfg.FS, cfg.Dirs},
+		life:      lifecycle.New(cfg.Clock),
+		orders:    make(chan submission),
+		uploading: make(chan struct{}, 1),
+		checking:  make(chan struct{}, 1),
+	}
+	if cfg.Store != nil {
+		p.backups = &backupWatcher{
+			repository: backup.NewRepository(cfg.Store, cfg.BackupKey), readable: cfg.BackupKey == nil || cfg.CanDecrypt,
+			life: p.life, now: cfg.Clock.Now, wanted: make(chan struct{}, 1),
+		}
+	}
+	p.mu.actions = map[Action]int64{}
+	p.mu.status = status{
+		Run: base.MemberID(cfg.NewID()), Token: p.token, Name: cfg.Name, URLs: cfg.PeerURLs,
+		State: control.Waiting, Reason: "this peer is starting",
+	}
+	return p
+}
+
+// Run manages the peer until ctx ends, and then stops the member. It returns an error only if the member fails in a
+// way that ends the process, as it would without autopilot.
+func (p *Pilot) Run(ctx context.Context) error {
+	defer p.life.Stop()
+	defer p.dropOrder(nil)
+	defer p.leaveIdle()
+	defer p.stopMember()
+	if p.backups != nil {
+		p.life.Go("backup watcher", func() { p.backups.run(p.cfg.Guard) })
+	}
+	if err := p.cfg.FS.RemoveAll(p.disk.uploadFile()); err != nil {
+		p.cfg.Logger.Warn("autopilot: cannot remove an incomplete upload", zap.Error(err))
+	}
+	for {
+		err := p.round(ctx)
+		if err == nil {
+			err = p.pause(ctx)
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// round surveys the peers and takes at most one step.
+func (p *Pilot) round(ctx context.Context) error {
+	p.hurry = false
+	p.readList()
+	var diskErr error
+	if p.member == nil {
+		diskErr = p.inspect()
+	}
+	if p.member == nil && diskErr == nil && p.halt == nil && !p.self().Empty {
+		if err := p.startMember(ctx, nil); err != nil {
+			return err
+		}
+	}
+	if err := p.enterIdle(ctx); err != nil {
+		return err
+	}
+	s := p.ask(ctx)
+	p.timers.begin(p.cfg.Clock.Now())
+	if p.locate(s) {
+		p.hurry = true
+		return nil
+	}
+	if diskErr != nil {
+		p.report(control.Waiting, "the data directory cannot be used: "+diskErr.Error())
+		return nil
+	}
+	return p.steer(ctx, s)
+}
+
+// pause waits for the next round, and handles what happens meanwhile.
+func (p *Pilot) pause(ctx context.Context) error {
+	pause := roundPause
+	if p.hurry {
+		pause = quickPause
+	}
+	t := p.life.Timer(pause)
+	defer p.life.Release(t)
+	var ended <-chan error
+	if p.member != nil {
+		ended = p.member.Ended()
+	}
+	select {
+	case <-t.C():
+	case <-ctx.Done():
+	case sub := <-p.orders:
+		sub.result <- p.accept(sub.order)
+	case err := <-ended:
+		p.stopMember()
+		now := p.cfg.Clock.Now()
+		if halt, _ := errors.AsType[*Halt](err); halt.is(Damaged) && !now.Before(p.restartAt) {
+			p.cfg.Logger.Warn("autopilot: restarting the member, so that it repairs its files", zap.Error(err))
+			p.restartAt = now.Add(retryPause)
+			return nil
+		}
+		return p.halted(err)
+	}
+	return nil
+}
+
+// halted records why the member has stopped or did not start. It returns the error if that must end the process.
+func (p *Pilot) halted(err error) error {
+	halt, ok := errors.AsType[*Halt](err)
+	switch {
+	case errors.Is(err, repair.ErrRestart):
+		return nil
+	case !ok:
+		return err
+	}
+	p.halt = halt
+	p.cfg.Logger.Warn("autopilot: the member cannot run with its files", zap.Error(err))
+	if p.self().Member == 0 {
+		id := p.disk.identity()
+		p.publish(func(st *status) { st.Identity = id })
+	}
+	return nil
+}
+
+// readList adopts a changed list once it has been read twice, because the file may be half written. If the list cannot
+// be read, the previous one is still used to find the peers, but it is not published and so justifies no change.
+func (p *Pilot) readList() {
+	list, err := p.cfg.List()
+	p.listErr = err
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case err != nil:
+		p.unread, p.mu.status.List = nil, nil
+		return
+	case slices.Equal(list, p.mu.list):
+		p.unread = nil
+	case p.mu.list != nil && !slices.Equal(list, p.unread):
+		p.unread = list
+	default:
+		p.mu.list, p.unread = list, nil
+		p.cfg.Logger.Info("autopilot: using a list of peers", zap.Strings("peers", list))
+	}
+	p.mu.status.List = p.mu.list
+}
+
+// inspect finds out whether the disk is empty. An operator may restore or remove files at any time, so it runs in
+// every round in which there is no member.
+func (p *Pilot) inspect() error {
+	err := p.disk.resume(p.cfg.Clock.Now())
+	empty := false
+	if err == nil {
+		empty, err = p.disk.isEmpty()
+	}
+	if err == nil && !empty && p.halt == nil {
+		err = p.loadRecord()
+	}
+	if empty {
+		p.halt = nil
+	}
+	kept := p.disk.kept()
+	p.publish(func(st *status) {
+		if empty && !st.Empty {
+			st.Run, st.Info, st.Report = base.MemberID(p.cfg.NewID()), Info{}, nil
+		}
+		if !empty {
+			st.Wants = 0
+		}
+		st.Empty, st.Kept = empty, kept
+	})
+	return err
+}
+
+// loadRecord reads the record of a member that is about to start.
+func (p *Pilot) loadRecord() error {
+	rec, err := p.disk.load()
+	if err != nil {
+		return err
+	}
+	p.saved = rec
+	rec.Aside, rec.SupersededIn = "", 0 // They are left over if an operator has moved the files back.
+	p.useRecord(rec)
+	return nil
+}
+
+func (p *Pilot) useRecord(rec record) {
+	p.record = rec
+	p.closed.Store(rec.Closed)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.status.Address == "" && slices.Contains(p.mu.list, rec.Address) {
+		p.mu.status.Address = rec.Address
+	}
+	p.mu.status.Former = rec.Former
+}
+
+// saveRecord stores the changes to the record of a running member. None of them is needed for safety, so a failure
+// just leaves them for the next round.
+func (p *Pilot) saveRecord() {
+	if p.record != p.saved && p.disk.save(p.cfg.Dirs.Member, p.record) == nil {
+		p.saved = p.record
+	}
+}
+
+// startMember starts the member. The plan is nil if the member has data.
+func (p *Pilot) startMember(ctx context.Context, plan *bootstrap.Plan) error {
+	p.publish(func(st *status) {
+		st.Empty, st.Wants, st.Info = false, 0, Info{Identity: Identity{Former: p.record.Former}}
+	})
+	p.leaveIdle()
+	p.startedAt, p.detours = p.self().Address, map[base.MemberID]bool{}
+	m, err := p.cfg.Host.Start(ctx, Start{Address: p.startedAt, Plan: plan})
+	if err != nil {
+		return p.halted(err)
+	}
+	p.member = m
+	p.mu.Lock()
+	p.mu.member = m
+	p.mu.Unlock()
+	return nil
+}
+
+func (p *Pilot) stopMember() {
+	if p.member == nil {
+		return
+	}
+	p.member.Stop()
+	info := p.self().Info
+	info.Leader, info.Ready = 0, false
+	p.member = nil
+	p.mu.Lock()
+	p.mu.member, p.mu.status.Info, p.mu.status.State = nil, info, control.Waiting
+	p.mu.Unlock()
+}
+
+// enterIdle makes sure that the ports are served.
+func (p *Pilot) enterIdle(ctx context.Context) (err error) {
+	if p.member == nil && p.stopIdle == nil {
+		p.stopIdle, err = p.cfg.Host.Idle(ctx)
+	}
+	return err
+}
+
+func (p *Pilot) leaveIdle() {
+	if p.stopIdle != nil {
+		p.stopIdle()
+		p.stopIdle = nil
+	}
+}
+
+// publish changes the status. The function must replace slices instead of changing their elements.
+func (p *Pilot) publish(change func(*status)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	change(&p.mu.status)
+}
+
+// self returns this peer's current status.
+func (p *Pilot) self() *status {
+	st, _ := p.selfAndMember()
+	return st
+}
+
+// selfAndMember also returns the member, which is nil if it is not running.
+func (p *Pilot) selfAndMember() (*status, Member) {
+	p.mu.Lock()
+	st, m := p.mu.status, p.mu.member
+	st.Closed = p.closed.Load()
+	p.mu.Unlock()
+	if m != nil {
+		former := st.Former
+		st.Info, st.Running = m.Info(), true
+		st.Former = max(st.Former, former)
+	}
+	if len(st.URLs) == 0 && st.Address != "" {
+		st.URLs = []string{st.Address}
+	}
+	return &st, m
+}
+
+// report publishes what the peer is doing, and logs it if it lasts.
+func (p *Pilot) report(state control.State, reason string) {
+	if p.listErr != nil {
+		reason = "--peers cannot be used, so the membership stays as it is: " + p.listErr.Error()
+	}
+	p.publish(func(st *status) { st.State, st.Reason = state, reason })
+	text, now := string(state), p.cfg.Clock.Now()
+	if reason != "" {
+		text += ": " + reason
+	}
+	lasted := p.timers.held("report", text)
+	switch {
+	case text == p.logged && (reason == "" || now.Sub(p.loggedAt) < logReminder):
+		return
+	case reason != "" && lasted < logDelay:
+		return
+	case state == control.Waiting && lasted >= logReminder:
+		p.cfg.Logger.Warn("autopilot: " + text)
+	default:
+		p.cfg.Logger.Info("autopilot: " + text)
+	}
+	p.logged, p.loggedAt = text, now
+}
+
+// count counts an action for the metrics.
+func (p *Pilot) count(a Action) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.actions[a]++
+}
+
+// IsOpen reports whether the member's cluster may serve clients and make backups. It never blocks.
+func (p *Pilot) IsOpen() bool { return !p.closed.Load() }
+
+// Waiting returns why the peer cannot serve clients, as in "waiting: all 3 peers are empty", or "" if it can.
+func (p *Pilot) Waiting() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.status.State == control.Serving {
+		return ""
+	}
+	return fmt.Sprintf("%s: %s", p.mu.status.State, p.mu.status.Reason)
+}
+
+// Note returns the problem that a serving peer knows of, or "" if there is none.
+func (p *Pilot) Note() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.status.State != control.Serving {
+		return ""
+	}
+	return p.mu.status.Reason
+}
+
+// Others returns the listed URLs of the other peers.
+func (p *Pilot) Others() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(p.mu.list), func(url string) bool { return url == p.mu.status.Address })
+}
+
+// Figures are the values of the metrics.
+type Figures struct {
+	State        control.State
+	Actions      map[Action]int64
+	Tolerance    int // as the leader has last reported it
+	MayBootstrap bool
+}
+
+// Figures returns the current values of the metrics.
+func (p *Pilot) Figures() Figures {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return Figures{
+		State: p.mu.status.State, Actions: maps.Clone(p.mu.actions), Tolerance: p.mu.status.Tolerance,
+		MayBootstrap: p.cfg.Policy.mayBootstrap(p.cfg.Clock.Now()),
+	}
+}
