@@ -35,11 +35,8 @@ func backupConfig(b *config.Backup, partBytes int64, out Outside) (c scheduler.C
 	}
 	if b.Key != "" {
 		c.Key, err = backup.ReadMemberKey(out.FS, b.Key)
-		if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
-			err = pathErr.Err // The name is left out, because it may be a key that was pasted by mistake.
-		}
 		if err != nil {
-			return c, fmt.Errorf("cannot read the file that --backup-key names: %w", err)
+			return c, fmt.Errorf("cannot read the file that --backup-key names: %w", withoutPath(err))
 		}
 	}
 	if b.Schedule == "" {
@@ -54,6 +51,14 @@ func backupConfig(b *config.Backup, partBytes int64, out Outside) (c scheduler.C
 		return c, fmt.Errorf("--backup-schedule %q matches no date", b.Schedule)
 	}
 	return c, nil
+}
+
+// withoutPath removes the name of a key file from an error, because it may be a key that was pasted by mistake.
+func withoutPath(err error) error {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		return pathErr.Err
+	}
+	return err
 }
 
 // newBackups creates the backup scheduler without starting it. Nothing may have been replayed or reclaimed yet.
@@ -91,6 +96,9 @@ func (m *Member) runBackups(ctx context.Context) {
 
 // MakesBackups reports whether this member makes the backups of the cluster.
 func (m *Member) MakesBackups() bool {
+	if f := m.out.flight; f != nil && !f.pilot.IsOpen() {
+		return false // A cluster that may never open must not pose as the successor of the one that it was restored from.
+	}
 	return isOnDuty(m.r.memberID, m.replica.State().Leader, m.r.machine.Members.Voters(), func(id base.MemberID) bool {
 		return m.peers.connected(id) && m.peers.SnapshotFormat(id) == transfer.FormatRecords
 	})

@@ -33,7 +33,7 @@ const (
 // backup can be restored into that directory meanwhile.
 func (rc *recoverer) awaitBackupsEarly(ctx context.Context, dirs datadir.Dirs) error {
 	hasData := func() bool { return wal.Exist(rc.fs, dirs.WAL) || dirs.HasCheckpoint(rc.fs) || dirs.HasDB(rc.fs) }
-	if rc.backups == nil || rc.cfg.Cluster.State == config.StateExisting || hasData() {
+	if rc.backups == nil || rc.flight != nil || rc.cfg.Cluster.State == config.StateExisting || hasData() {
 		return nil
 	}
 	restored := func() bool { return hasData() && dirs.CheckFinished(rc.fs) == nil }
@@ -47,6 +47,9 @@ func (rc *recoverer) awaitBackupsEarly(ctx context.Context, dirs datadir.Dirs) e
 
 // planBootstrap is like the plan method, but does not let a bootstrap pass the backup repository unchecked.
 func (rc *recoverer) planBootstrap(ctx context.Context) (bootstrap.Plan, error) {
+	if rc.flight != nil {
+		return rc.flight.planned()
+	}
 	p, err := rc.plan(ctx)
 	if err != nil || p.Joining || rc.backups == nil || rc.mayBootstrap {
 		return p, err

@@ -5,6 +5,12 @@
 //	node.go      services -> listeners
 //	process.go   command line -> member -> exit code
 //
+// Under --peers, package autopilot decides when the member runs:
+//
+//	autopilot.go   flags -> pilot
+//	machine.go     the listeners of the process, with and without a member
+//	piloted.go     the running member as the pilot sees it
+//
 // # Subsystem
 //
 // Package app is the top of the server, and may import every subsystem except cli.

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -27,6 +28,7 @@ import (
 	"keelson/internal/consensus/peerapi"
 	"keelson/internal/consensus/replica"
 	"keelson/internal/frontend/rpc"
+	"keelson/internal/ops/autopilot"
 	"keelson/internal/ops/backup"
 	"keelson/internal/ops/backup/scheduler"
 	"keelson/internal/ops/reencrypt"
@@ -90,6 +92,8 @@ type Outside struct {
 	BackupStore backup.Store
 	// WrapTransport wraps the transport of raft messages, for the simulation. May be nil.
 	WrapTransport func(replica.Transport) replica.Transport
+
+	flight *flight // set by RunAutopilot
 }
 
 // LockDB is the type of etcddb.Lock.
@@ -127,6 +131,7 @@ type Member struct {
 	ready      <-chan struct{} // see Ready
 	ended      chan error      // see Ended
 	stopping   chan struct{}   // closed by Stop
+	admitted   atomic.Bool     // see awaitsAdmission
 	background sync.WaitGroup
 
 	Closed     closure.Set    // the reasons why the member serves no clients
@@ -187,6 +192,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 		holdSignals: out.HoldSignals,
 		repairing:   repairing,
 		calls:       calls,
+		flight:      out.flight,
 		onWrite:     out.Metrics.WALWritten,
 		onSync:      out.Metrics.WALSynced,
 
@@ -236,6 +242,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	m.replica.Start()
 	m.Server.Start()
 	m.startAuthFile()
+	m.closeUntilVoter()
 	ctx = m.untilStopped()
 	m.background.Go(func() { m.Memory.Run(ctx) })
 	m.runEncryption(ctx)
@@ -508,6 +515,9 @@ func (m *Member) Stop() error {
 // PeerHandler returns the handler for the peer URLs.
 func (m *Member) PeerHandler() http.Handler {
 	h := m.withExtensions(peerapi.NewHandler(m.Server.Local(), m.peers.Handler(), m.out.Logger))
+	if f := m.out.flight; f != nil {
+		h = route(autopilot.PeerPath, f.pilot.PeerHandler(), h)
+	}
 	if m.r.firstRevision == 0 {
 		return h
 	}

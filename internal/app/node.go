@@ -55,6 +55,15 @@ type Node struct {
 
 // Start is the StartFunc that the etcd binary uses.
 func Start(ctx context.Context, cfg *config.Config, out Outside) (Running, error) {
+	n, err := startLogged(ctx, cfg, out)
+	if err != nil {
+		return nil, err
+	}
+	return n, nil
+}
+
+// startLogged is StartNode for a member that has the process to itself.
+func startLogged(ctx context.Context, cfg *config.Config, out Outside) (*Node, error) {
 	logStart(cfg, out)
 	if cfg.Storage.MemoryLock {
 		if err := lockMemory(); err != nil {
@@ -120,7 +129,8 @@ func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, e
 // run starts serving clients once the member is ready, and returns when the node fails or is closed.
 func (n *Node) run() {
 	failed := n.member.Server.Failure()
-	if !n.awaitReady() {
+	// Under autopilot the member rejects clients by itself until it is ready, and the listeners must say why.
+	if n.out.flight == nil && !n.awaitReady() {
 		return
 	}
 	if err := n.serveClients(); err != nil {
@@ -274,7 +284,7 @@ func (n *Node) serveClients() error {
 	all, httpOnly := n.withGateway(n.pages()), n.withGateway(n.pages())
 	split := len(n.cfg.Listen.ClientHTTP) > 0
 	if !split {
-		h := httpserver.NewClientHandler(all)
+		h := n.withCommands(httpserver.NewClientHandler(all))
 		n.otherHTTP2.Store(&h)
 	}
 	conns := httpserver.NewConns(func() int { return max(1, clientConns()-n.consoleConns()) }).EvictIdle(n.out.Clock)
@@ -296,7 +306,7 @@ func (n *Node) serveClients() error {
 			}
 		}
 		n.out.Logger.Info("ready to serve client requests")
-		n.front(b, conns, pages, serve, n.tls.forClients(b))
+		n.front(b, conns, n.withCommands(pages), serve, n.tls.forClients(b))
 		where := []zap.Field{zap.String("traffic", traffic), zap.String("address", b.Addr().String())}
 		if b.plain {
 			n.out.Logger.Info("serving client traffic insecurely; this is strongly discouraged!", where...)
@@ -317,7 +327,7 @@ func (n *Node) front(
 ) {
 	n.fronts = append(n.fronts, httpserver.Serve(conns.Limit(b.Listener), httpserver.FrontConfig{
 		HTTP: pages, GRPC: serve, AllHTTP2: true, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,
-		MaxConcurrentStreams: int(n.cfg.Limits.MaxConcurrentStreams), RejectGRPC: n.member.Server.Health.Withdrawn,
+		MaxConcurrentStreams: int(n.cfg.Limits.MaxConcurrentStreams), RejectGRPC: n.member.rejectsGRPC,
 		Memory: n.member.Memory, Account: activity{n.member}.accounts(),
 	}))
 }
@@ -326,7 +336,7 @@ func (n *Node) pages() httpserver.Config {
 	s := n.member.Server
 	return httpserver.Config{
 		Health:        s,
-		Problems:      s.Health.ProblemTexts,
+		Problems:      n.member.problemTexts,
 		Observe:       n.out.Metrics,
 		Versions:      s.Versions.All,
 		Metrics:       n.out.Metrics.Handler(n.refreshGauges),

@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -143,10 +144,12 @@ func (m *Member) end(err error) bool {
 	}
 }
 
+var errOutlived = errors.New("this member belongs to the cluster before the recovery")
+
 // outlivedBy stops a member whose cluster lost its quorum and was recovered without this member.
 func (m *Member) outlivedBy(recovered string) {
 	err := &errs.Advice{
-		Err: fmt.Errorf("this member belongs to the cluster before the recovery of %s", recovered),
+		Err: fmt.Errorf("%w of %s", errOutlived, recovered),
 		Next: "empty its data directory, and let it join the new cluster: " +
 			"etcdctl member add, then --initial-cluster-state=existing",
 	}

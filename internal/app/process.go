@@ -169,19 +169,29 @@ func run(
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+	handleSignals := sync.OnceFunc(func() { go awaitSignal(ctx, sys.Signals(), stop, lg) })
 	ready := sync.OnceFunc(func() {
-		go awaitSignal(ctx, sys.Signals(), stop, lg)
+		handleSignals()
 		notifyReady(sys.Notify, lg)
 		if cfg.Log.Welcome {
 			_, _ = io.WriteString(sys.Stderr, welcome(cfg, sys.Args[0]))
 		}
 	})
-	err := repair.ErrRestart
-	for errors.Is(err, repair.ErrRestart) {
+	newOutside := func() Outside {
 		env := outside(sys, lg, newMetrics(cfg, sys, lg))
 		env.Metrics.CountDroppedLines(logs.Dropped)
 		env.Restarts = true
-		err = runMember(ctx, cfg, env, start, ready)
+		return env
+	}
+	err := repair.ErrRestart
+	for errors.Is(err, repair.ErrRestart) {
+		env := newOutside()
+		if cfg.Autopilot.Enabled() {
+			handleSignals() // The member may wait for hours before it is ready.
+			err = runAutopilot(ctx, cfg, &processMachine{newOutside: newOutside, notifyReady: ready})
+		} else {
+			err = runMember(ctx, cfg, env, start, ready)
+		}
 		if waitsForSpace(err, cfg, env) {
 			err = pauseForSpace(ctx, err, env)
 		}
@@ -474,7 +484,8 @@ func checkDataDir(files vfs.FS, dir string, lg *zap.Logger) (Exit, error) {
 	hasMember := slices.Contains(names, "member")
 	hasProxy := slices.Contains(names, "proxy") && !datadir.Of(dir, "").Fenced(files)
 	for _, name := range names {
-		if name != "member" && name != "proxy" && !strings.HasPrefix(name, datadir.ReplacedPrefix) {
+		if name != "member" && name != "proxy" && !strings.HasPrefix(name, datadir.ReplacedPrefix) &&
+			!strings.HasPrefix(name, datadir.AsidePrefix) {
 			lg.Warn(
 				"found invalid file under data directory",
 				zap.String("filename", path.Join(dir, name)),

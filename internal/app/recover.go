@@ -136,6 +136,7 @@ type recoverer struct {
 	waiting      func(reason string)
 	mayBootstrap bool            // the backup repository does not stand in the way of a bootstrap
 	discovered   *bootstrap.Plan // the result of a discovery, which cannot be repeated
+	flight       *flight         // nil without --peers
 }
 
 func (rc *recoverer) run(ctx context.Context) (*recovered, error) {
@@ -247,6 +248,7 @@ func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 	// encrypted member takes such a checkpoint to store a copy of its keyring.
 	nothingCommitted := r.applied == 0 && r.replay.HardState.GetCommit() == 0
 	switch {
+	case rc.flight != nil: // Autopilot finds the other members, or discards a raft log that stays empty.
 	case rc.cfg.ForceNewCluster:
 		return rc.forceNewCluster(ctx, r)
 	case nothingCommitted && rc.cfg.Cluster.State == config.StateNew:
@@ -268,13 +270,16 @@ func (rc *recoverer) checkNew(r *recovered, ck *checkpoint.Checkpoint) error {
 		return nil
 	}
 	return fmt.Errorf(
-		"there is data of a member in %s, but no raft log in %s: bring the raft log back (is its disk mounted?); "+
+		"there is data of a member in %s, but %w in %s: bring the raft log back (is its disk mounted?); "+
 			"if it is gone, remove this member from the cluster and add it again with an empty data directory, "+
 			"or restore a snapshot if it is the only member",
 		r.memberDir,
+		errNoRaftLog,
 		r.walDir,
 	)
 }
+
+var errNoRaftLog = errors.New("no raft log")
 
 // claim locks the directory for this process.
 func (rc *recoverer) claim(r *recovered) (err error) {

@@ -12,7 +12,6 @@ import (
 	"keelson/internal/base/safetext"
 	"keelson/internal/config"
 	"keelson/internal/consensus/peerapi"
-	"keelson/internal/frontend/httpserver"
 	"keelson/internal/ops/repair"
 	"keelson/internal/state/membership"
 	"keelson/internal/state/transfer"
@@ -22,6 +21,9 @@ import (
 // newRepair returns the manager that repairs the files of r. The keyring must be open.
 func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 	var urls []string
+	if rc.flight != nil {
+		urls = rc.flight.pilot.Others()
+	}
 	initial, _ := config.ParseInitialCluster(rc.cfg.Cluster.Initial) // only the first startup needs the flag
 	for name, us := range initial {
 		if name != rc.cfg.Name && len(initial) > 1 {
@@ -30,6 +32,7 @@ func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 	}
 	return repair.New(repair.Config{
 		Enabled:   rc.cfg.Scrub.SelfRepair && !rc.cfg.ForceNewCluster,
+		Rejoins:   rc.cfg.Autopilot.Enabled(),
 		Name:      membership.ValidName(rc.cfg.Name),
 		Peers:     urls,
 		FS:        rc.fs,
@@ -98,7 +101,8 @@ func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 	out.Waiting = func(reason string) { waiting.Store(reason) }
 	out.Repairing = func(peers http.Handler) {
 		repaired = true
-		n.serveRepairing(peers, startingPage(func() string { return waiting.Load().(string) }))
+		probes := startingPage(func() string { return waiting.Load().(string) })
+		n.serveWithoutMember(IdleHandlers{Peers: peers, Clients: probes, Metrics: probes})
 	}
 	n.member, err = StartMember(ctx, n.cfg, out)
 	if !repaired {
@@ -113,27 +117,6 @@ func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 		_ = n.member.Stop() // the bind error is more useful
 	}
 	return err
-}
-
-// serveRepairing responds to probes, serves the given handler on the peer URLs, and rejects gRPC clients,
-// which then get Unavailable or use another endpoint.
-func (n *Node) serveRepairing(peers, probes http.Handler) {
-	for _, b := range n.consoles {
-		_ = b.Close() // if it stays open, the next bind fails
-	}
-	n.fronts = append(n.fronts, n.servePeers(peers)...)
-	conns := httpserver.NewConns(metricsConns).EvictIdle(n.out.Clock)
-	serve := func(b bound, secure *httpserver.Secure) {
-		n.fronts = append(n.fronts, httpserver.Serve(conns.Limit(b.Listener), httpserver.FrontConfig{
-			HTTP: probes, GRPC: closeEach, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,
-		}))
-	}
-	for _, b := range n.clients {
-		serve(b, n.tls.forClients(b))
-	}
-	for _, b := range n.metrics {
-		serve(b, n.tls.forMetrics(b, n.cfg.ClientTLS))
-	}
 }
 
 // startingPage fails all requests except /livez, because a restart would only begin the repair or the wait again.
