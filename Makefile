@@ -63,8 +63,8 @@ sim: ## Simulate clusters with new seeds for TIME, or replay one seed exactly [T
 bench: build ## Compare Keelson with etcd, or run another benchmark [NAME=failover ARGS=...]
 	cd bench && go run . $(or $(NAME),compare) $(ARGS)
 
-generate: ## Regenerate committed files [NAME=proto, kubetypes, console or chart]
-	$(MAKE) $(addprefix generate-,$(or $(NAME),proto kubetypes console chart))
+generate: ## Regenerate committed files [NAME=proto, kubetypes, console, chart or manifest]
+	$(MAKE) $(addprefix generate-,$(or $(NAME),proto kubetypes console chart manifest))
 
 # Builds are reproducible: timestamps come from the commit, and VCS stamps, which vary between clones, are off.
 release: export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct)
@@ -79,7 +79,7 @@ clean: ## Remove bin/ and dist/
 	rm -rf bin dist
 
 # The remaining targets are steps of the targets above, or of CI.
-.PHONY: dist cross vulncheck generate-proto generate-kubetypes generate-console generate-chart
+.PHONY: dist cross vulncheck generate-proto generate-kubetypes generate-console generate-chart generate-manifest
 
 # Manual pages and shell completions.
 dist: build
@@ -114,3 +114,7 @@ generate-console:
 # The chart's copies of the alert rules and the dashboard, because Helm cannot read files outside a chart.
 generate-chart:
 	cp $(addprefix packaging/monitoring/,alerts.yaml backup-alerts.yaml dashboard.json) packaging/helm/etcd/monitoring/
+
+# The manifest for Kubernetes without Helm. Needs helm.
+generate-manifest:
+	KEELSON_REQUIRE_KUBERNETES=1 go test ./packaging -count=1 -run '^TestManifestIsCurrent$$' -update

@@ -65,7 +65,7 @@ func helm(t *testing.T, installed release, args ...string) (string, error) {
 		t.Skip("helm is not installed; conda-forge has it as kubernetes-helm")
 	}
 	// Go's test cache notices changes only in files that the test itself has opened.
-	for _, dir := range []string{chart, "testdata", "kubernetes"} {
+	for _, dir := range []string{chart, "testdata"} {
 		if err := filepath.WalkDir(dir, func(_ string, _ fs.DirEntry, err error) error { return err }); err != nil {
 			t.Fatal(err)
 		}
@@ -95,11 +95,16 @@ func render(t *testing.T, installed release, args ...string) release {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return parseRelease(t, out)
+}
+
+func parseRelease(t *testing.T, text string) release {
+	t.Helper()
 	r := release{}
-	for part := range strings.SplitSeq(out, "\n---\n") {
+	for part := range strings.SplitSeq(text, "\n---\n") {
 		var o map[string]any
 		if err := yaml.UnmarshalStrict([]byte(part), &o); err != nil {
-			t.Fatalf("parsing the output of helm: %v\n%s", err, part)
+			t.Fatalf("parsing an object: %v\n%s", err, part)
 		}
 		metadata, _ := o["metadata"].(map[string]any)
 		r[fmt.Sprintf("%s/%s", o["kind"], metadata["name"])] = o

@@ -1,6 +1,9 @@
 package packaging
 
 import (
+	"flag"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -156,57 +159,69 @@ func TestStaticPod(t *testing.T) {
 	}
 }
 
+var update = flag.Bool("update", false, "rewrite kubernetes/statefulset.yaml")
+
+const manifestHeader = `# Three members in the namespace etcd, without Helm.
+# This file is generated from the chart by "make generate NAME=manifest".
+#
+# Before you apply this file for the first time, replace "never" in bootstrap-until with a time about an hour ahead,
+# such as the output of "date -u -d '1 hour' +%FT%TZ". Otherwise the pods wait until you run
+# "kubectl -n etcd exec etcd-0 -- etcdctl cluster init".
+#
+#   kubectl create namespace etcd && kubectl apply -f statefulset.yaml
+#
+# To change the size, edit both replicas and peers; see docs/start/install.md. There is no TLS, authentication or
+# backup. For those, or for another namespace, use the chart as described in docs/start/kubernetes.md.
+`
+
+// helmLines matches the lines of Helm's output that do not apply to a manifest that Helm does not manage.
+var helmLines = regexp.MustCompile(`(?m)^(# Source: .*| *app.kubernetes.io/managed-by: Helm|)\n`)
+
+func TestManifestIsCurrent(t *testing.T) {
+	const name = "kubernetes/statefulset.yaml"
+	out, err := helm(t, nil, "--values=testdata/manifest.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := manifestHeader + strings.TrimPrefix(helmLines.ReplaceAllString(out, ""), "---\n")
+	if *update {
+		if err := os.WriteFile(name, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if read(t, name) != want {
+		t.Errorf("%s differs from the chart; run `make generate NAME=manifest`", name)
+	}
+}
+
+// TestStatefulSet needs no Helm, so it checks the chart's basic settings on every machine.
 func TestStatefulSet(t *testing.T) {
-	all := objects(t, "kubernetes/statefulset.yaml")
-	set := all["StatefulSet/etcd"]
-	var spec struct {
-		ServiceName, PodManagementPolicy string
-		Replicas                         int
-		UpdateStrategy                   struct{ Type string }
-		Selector                         struct{ MatchLabels map[string]string }
-		Template                         struct {
-			Metadata struct{ Labels, Annotations map[string]string }
-			Spec     struct {
-				TerminationGracePeriodSeconds int
-				SecurityContext, Affinity     map[string]any
-				Containers                    []container
-			}
-		}
-		VolumeClaimTemplates []struct {
-			Metadata struct{ Name string }
-			Spec     map[string]any
+	all := parseRelease(t, read(t, "kubernetes/statefulset.yaml"))
+	headless := "Service/" + all.text(statefulSet, "spec", "serviceName")
+	labels := all.text(statefulSet, "spec", "template", "metadata", "labels")
+	for _, c := range []struct{ what, got, want string }{
+		{"the pod management policy", all.text(statefulSet, "spec", "podManagementPolicy"), "Parallel"},
+		{"the StatefulSet's selector", all.text(statefulSet, "spec", "selector", "matchLabels"), labels},
+		{"the client Service's selector", all.text("Service/etcd", "spec", "selector"), labels},
+		{"the headless Service's selector", all.text(headless, "spec", "selector"), labels},
+		{"publishNotReadyAddresses", all.text(headless, "spec", "publishNotReadyAddresses"), "true"},
+		{"the disruption budget", all.text("PodDisruptionBudget/etcd", "spec", "maxUnavailable"), "1"},
+		{"the permit", all.text(configMap, "data", "bootstrap-until"), "never"},
+	} {
+		if c.got != c.want {
+			t.Errorf("%s is %q, want %q", c.what, c.got, c.want)
 		}
 	}
-	into(t, set.Spec, &spec)
-	// No member is ready until two of the three are running, so all pods must start in parallel.
-	if spec.Replicas != 3 || spec.PodManagementPolicy != "Parallel" || len(spec.Template.Spec.Containers) != 1 {
-		t.Fatalf("spec = %+v, want 3 replicas, the Parallel policy and one container", spec)
+	var c container
+	into(t, all.get(statefulSet, "spec", "template", "spec", "containers", 0), &c)
+	peers := strings.Split(all.text(configMap, "data", "peers"), ",")
+	if replicas := all.text(statefulSet, "spec", "replicas"); len(peers) != 3 || replicas != "3" {
+		t.Fatalf("got the peers %q and %s replicas, want three of each", peers, replicas)
 	}
-	label := spec.Selector.MatchLabels["app.kubernetes.io/name"]
-	if label == "" || spec.Template.Metadata.Labels["app.kubernetes.io/name"] != label {
-		t.Errorf("selector label = %q, want a nonempty label that matches the pod template", label)
-	}
-	headless, ok := all["Service/"+spec.ServiceName]
-	if !ok || headless.Spec["clusterIP"] != "None" || headless.Spec["publishNotReadyAddresses"] != true {
-		t.Errorf("the service that names the pods: %+v", headless)
-	}
-	budget := all["PodDisruptionBudget/etcd"]
-	if budget.Spec["maxUnavailable"] != float64(1) {
-		t.Errorf("the disruption budget must allow one of three members to be down: %+v", budget.Spec)
-	}
-	for _, name := range []string{"Service/etcd", "Service/" + spec.ServiceName} {
-		if selector, _ := all[name].Spec["selector"].(map[string]any); selector["app.kubernetes.io/name"] != label {
-			t.Errorf("%s has selector %v, want the name label %v", name, selector, label)
-		}
-	}
-	for _, pod := range []string{"etcd-0", "etcd-1", "etcd-2"} { // as Kubernetes names them
-		args := checkContainer(t, spec.Template.Spec.Containers[0], map[string]string{"POD_NAME": pod})
-		url := "http://" + pod + "." + spec.ServiceName + ":2380"
-		if !slices.ContainsFunc(args, func(a string) bool {
-			return strings.HasPrefix(a, "--initial-cluster=") &&
-				slices.Contains(strings.Split(a[len("--initial-cluster="):], ","), pod+"="+url)
-		}) || !slices.Contains(args, "--initial-advertise-peer-urls="+url) {
-			t.Errorf("%s is not a member with its own URL: %q", pod, args)
+	for i, pod := range []string{"etcd-0", "etcd-1", "etcd-2"} { // as Kubernetes names them
+		args := checkContainer(t, c, map[string]string{"POD_NAME": pod})
+		if !slices.Contains(args, "--initial-advertise-peer-urls="+peers[i]) {
+			t.Errorf("%s has the flags %q, want it to advertise %s", pod, args, peers[i])
 		}
 	}
 }

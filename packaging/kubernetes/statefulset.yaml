@@ -1,92 +1,168 @@
-# Three members without Helm and without an operator:
+# Three members in the namespace etcd, without Helm.
+# This file is generated from the chart by "make generate NAME=manifest".
 #
-#   kubectl create namespace etcd && kubectl -n etcd apply -f statefulset.yaml
+# Before you apply this file for the first time, replace "never" in bootstrap-until with a time about an hour ahead,
+# such as the output of "date -u -d '1 hour' +%FT%TZ". Otherwise the pods wait until you run
+# "kubectl -n etcd exec etcd-0 -- etcdctl cluster init".
 #
-# The URLs are plain HTTP: use a NetworkPolicy, so that only your clients reach
-# them. For TLS put the certificates into a Secret, and write https:// and the
-# --*-file flags as in static-pod.yaml.
+#   kubectl create namespace etcd && kubectl apply -f statefulset.yaml
 #
-# Raising the replica count does not grow the cluster. To add a member, run
-# "etcdctl member add" first, see docs/operate/cluster.md. The new pod needs the new
-# --initial-cluster and --initial-cluster-state=existing.
+# To change the size, edit both replicas and peers; see docs/start/install.md. There is no TLS, authentication or
+# backup. For those, or for another namespace, use the chart as described in docs/start/kubernetes.md.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: etcd
+  namespace: "etcd"
+  labels:
+    app.kubernetes.io/component: etcd
+    app.kubernetes.io/instance: etcd
+    app.kubernetes.io/name: etcd
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/component: etcd
+      app.kubernetes.io/instance: etcd
+      app.kubernetes.io/name: etcd
+  policyTypes:
+  - Ingress
+  ingress:
+  # Anyone who can reach the peer port without TLS can act as a member.
+  - ports:
+    - port: 2380
+    from:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/component: etcd
+          app.kubernetes.io/instance: etcd
+          app.kubernetes.io/name: etcd
+  - ports:
+    - port: 2381
+  - ports:
+    - port: 2379
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: etcd
+  namespace: "etcd"
+  labels:
+    app.kubernetes.io/component: etcd
+    app.kubernetes.io/instance: etcd
+    app.kubernetes.io/name: etcd
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/component: etcd
+      app.kubernetes.io/instance: etcd
+      app.kubernetes.io/name: etcd
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: etcd-cluster
+  namespace: "etcd"
+  labels:
+    app.kubernetes.io/component: etcd
+    app.kubernetes.io/instance: etcd
+    app.kubernetes.io/name: etcd
+data:
+  # Members watch this list, and add or remove members to match it.
+  peers: "http://etcd-0.etcd-headless.etcd.svc.cluster.local:2380,http://etcd-1.etcd-headless.etcd.svc.cluster.local:2380,http://etcd-2.etcd-headless.etcd.svc.cluster.local:2380"
+  # Until this time, pods with empty volumes may create an empty cluster. A pod reads it when it starts.
+  bootstrap-until: "never"
+---
 apiVersion: v1
 kind: Service
 metadata:
-  # Gives every pod a name: etcd-0.etcd-peers, etcd-1.etcd-peers, ...
-  name: etcd-peers
+  name: etcd-headless
+  namespace: "etcd"
   labels:
+    app.kubernetes.io/component: etcd
+    app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd
 spec:
   clusterIP: None
   # The members must find each other before any of them is ready.
   publishNotReadyAddresses: true
   selector:
+    app.kubernetes.io/component: etcd
+    app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd
   ports:
   - name: client
     port: 2379
+    targetPort: client
   - name: peer
     port: 2380
+    targetPort: peer
+  - name: metrics
+    port: 2381
+    targetPort: metrics
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  # What clients use: http://etcd:2379
   name: etcd
+  namespace: "etcd"
   labels:
+    app.kubernetes.io/component: etcd
+    app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd
 spec:
+  type: ClusterIP
   selector:
+    app.kubernetes.io/component: etcd
+    app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd
   ports:
   - name: client
     port: 2379
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: etcd
-  labels:
-    app.kubernetes.io/name: etcd
-spec:
-  # A three-member cluster needs two members for a quorum.
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: etcd
+    targetPort: client
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: etcd
+  namespace: "etcd"
   labels:
+    app.kubernetes.io/component: etcd
+    app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd
 spec:
-  serviceName: etcd-peers
+  serviceName: etcd-headless
   replicas: 3
-  # All three must start before the first can be ready.
+  # No member is ready until the others have started.
   podManagementPolicy: Parallel
+  minReadySeconds: 10
   updateStrategy:
     type: RollingUpdate
   selector:
     matchLabels:
+      app.kubernetes.io/component: etcd
+      app.kubernetes.io/instance: etcd
       app.kubernetes.io/name: etcd
   template:
     metadata:
       labels:
+        app.kubernetes.io/component: etcd
+        app.kubernetes.io/instance: etcd
         app.kubernetes.io/name: etcd
       annotations:
-        prometheus.io/scrape: "true"
         prometheus.io/port: "2381"
+        prometheus.io/scrape: "true"
     spec:
-      # Leaves enough time for a leader to hand off leadership.
+      automountServiceAccountToken: false
+      # A Service named etcd would otherwise add variables that look like settings, such as ETCD_PORT.
+      enableServiceLinks: false
       terminationGracePeriodSeconds: 60
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
+        fsGroup: 1001
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 1001
+        runAsNonRoot: true
+        runAsUser: 1001
         seccompProfile:
           type: RuntimeDefault
       affinity:
@@ -94,32 +170,37 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
           - labelSelector:
               matchLabels:
+                app.kubernetes.io/component: etcd
+                app.kubernetes.io/instance: etcd
                 app.kubernetes.io/name: etcd
             topologyKey: kubernetes.io/hostname
-      # The image has no shell, so Kubernetes expands the variables in the arguments.
       containers:
       - name: etcd
         image: keelson/etcd:3.7.5-0.1.0
         imagePullPolicy: IfNotPresent
+        command:
+        - etcd
+        - --name=$(POD_NAME)
+        - --data-dir=/var/lib/etcd/data
+        - --peers=file:/etc/etcd/cluster/peers
+        - --initial-cluster-token=etcd-cluster-k8s
+        - --listen-client-urls=http://0.0.0.0:2379
+        - --advertise-client-urls=http://$(POD_NAME).etcd-headless.etcd.svc.cluster.local:2379
+        - --listen-peer-urls=http://0.0.0.0:2380
+        - --initial-advertise-peer-urls=http://$(POD_NAME).etcd-headless.etcd.svc.cluster.local:2380
+        - --listen-metrics-urls=http://0.0.0.0:2381
+        - --auto-compaction-mode=periodic
+        - --auto-compaction-retention=1h
         env:
         - name: POD_NAME
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
-        command:
-        - etcd
-        - --name=$(POD_NAME)
-        - --data-dir=/var/lib/etcd/data
-        - --listen-client-urls=http://0.0.0.0:2379
-        - --advertise-client-urls=http://$(POD_NAME).etcd-peers:2379
-        - --listen-peer-urls=http://0.0.0.0:2380
-        - --initial-advertise-peer-urls=http://$(POD_NAME).etcd-peers:2380
-        - --listen-metrics-urls=http://0.0.0.0:2381
-        - --initial-cluster=etcd-0=http://etcd-0.etcd-peers:2380,etcd-1=http://etcd-1.etcd-peers:2380,etcd-2=http://etcd-2.etcd-peers:2380
-        - --initial-cluster-token=etcd
-        - --initial-cluster-state=new
-        - --auto-compaction-mode=periodic
-        - --auto-compaction-retention=1h
+        - name: KEELSON_BOOTSTRAP_UNTIL
+          valueFrom:
+            configMapKeyRef:
+              name: etcd-cluster
+              key: bootstrap-until
         ports:
         - name: client
           containerPort: 2379
@@ -127,28 +208,26 @@ spec:
           containerPort: 2380
         - name: metrics
           containerPort: 2381
-        # Allow ten minutes to start with a large data directory. A member that is
-        # waiting for a quorum still passes /livez.
-        startupProbe:
-          httpGet:
-            path: /livez
-            port: metrics
-          periodSeconds: 5
-          failureThreshold: 120
-          timeoutSeconds: 10
         livenessProbe:
           httpGet:
             path: /livez
             port: metrics
-          periodSeconds: 10
           failureThreshold: 8
+          periodSeconds: 10
           timeoutSeconds: 15
         readinessProbe:
           httpGet:
             path: /readyz
             port: metrics
-          periodSeconds: 5
           failureThreshold: 3
+          periodSeconds: 5
+          timeoutSeconds: 10
+        startupProbe:
+          httpGet:
+            path: /livez
+            port: metrics
+          failureThreshold: 300
+          periodSeconds: 2
           timeoutSeconds: 10
         resources:
           requests:
@@ -156,13 +235,27 @@ spec:
             memory: 256Mi
         securityContext:
           allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
           capabilities:
             drop:
             - ALL
+          readOnlyRootFilesystem: true
+          runAsGroup: 1001
+          runAsNonRoot: true
+          runAsUser: 1001
         volumeMounts:
         - name: data
           mountPath: /var/lib/etcd
+        # A mount with subPath would not receive changes to the peer list.
+        - name: cluster
+          mountPath: /etc/etcd/cluster
+          readOnly: true
+      volumes:
+      - name: cluster
+        configMap:
+          name: etcd-cluster
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
   volumeClaimTemplates:
   - metadata:
       name: data

@@ -117,23 +117,37 @@ func TestStatefulSetStarts(t *testing.T) {
 	t.Parallel()
 	command := commandIn(t, "statefulset.yaml", "StatefulSet")
 	client, peers, probes, pods := [3]string{}, [3]string{}, [3]string{}, [3]*harness.Process{}
-	var names []string
+	var urls []string
 	for i := range pods {
 		client[i], peers[i], probes[i] = freeAddr(t), freeAddr(t), freeAddr(t)
-		names = append(names, fmt.Sprintf("etcd-%d.etcd-peers:2380", i), peers[i])
+		urls = append(urls, "http://"+peers[i])
 	}
+	// These stand in for the two entries of the ConfigMap.
+	list := filepath.Join(t.TempDir(), "peers")
+	if err := os.WriteFile(list, []byte(strings.Join(urls, ",")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	command = append(command, "--bootstrap-until=always")
+	const host = "$(POD_NAME).etcd-headless.etcd.svc.cluster.local"
 	for i := range pods {
 		pod := fmt.Sprintf("etcd-%d", i)
-		pods[i] = startCommand(t, command, append([]string{
-			"$(POD_NAME).etcd-peers:2379", client[i], "$(POD_NAME).etcd-peers:2380", peers[i], "$(POD_NAME)", pod,
+		pods[i] = startCommand(t, command,
+			host+":2379", client[i], host+":2380", peers[i], "$(POD_NAME)", pod,
 			"0.0.0.0:2379", client[i], "0.0.0.0:2380", peers[i], "0.0.0.0:2381", probes[i],
-			"/var/lib/etcd/data", filepath.Join(t.TempDir(), pod),
-		}, names...)...)
+			"/var/lib/etcd/data", filepath.Join(t.TempDir(), pod), "/etc/etcd/cluster/peers", list)
 	}
 	for i, p := range pods {
 		if _, ok := p.Log.Await(t, readyLine); !ok {
 			t.Fatalf("etcd-%d exited before it was ready:\n%s", i, p.Log.Tail(20))
 		}
+		eventually(t, fmt.Sprintf("etcd-%d passes its readiness probe", i), func() bool {
+			resp, err := http.Get("http://" + probes[i] + "/readyz")
+			if err != nil {
+				return false
+			}
+			resp.Body.Close()
+			return resp.StatusCode == http.StatusOK
+		})
 		healthy(t, probes[i])
 		putThrough(t, "http://"+client[i], nil)
 	}
