@@ -18,14 +18,18 @@ RUNNER  := go run ./test/runner -run '$(value RUN)'
 # NAME is taken from the command line only, because some systems set it in the environment.
 NAME :=
 
-.PHONY: help run build test test-all lint race fuzz sim bench generate release clean
+.PHONY: help run run-cluster build test test-all lint race fuzz sim bench generate release clean
 
 help:
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "make %-9s %s\n", $$1, $$2}' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "make %-11s %s\n", $$1, $$2}' Makefile
 
 run: build ## Start a member on 127.0.0.1:2379, with its data in ./default.etcd
 	@./bin/etcd --welcome --log-format=console --log-level=warn --name=first --data-dir=default.etcd \
 	  --listen-client-urls=http://127.0.0.1:2379 --advertise-client-urls=http://127.0.0.1:2379
+
+run-cluster: build ## Start three members that you can kill and wipe, with their data in ./cluster.etcd
+	@go build -o bin/ ./test/localcluster
+	@./bin/localcluster
 
 build: ## Build etcd, etcdctl and etcdutl into bin/
 	@mkdir -p bin
