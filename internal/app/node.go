@@ -262,6 +262,9 @@ const peerTimeout = 5 * time.Second
 // peerHandshakeTimeout is how long the TLS handshake of another member may take, as in etcd.
 const peerHandshakeTimeout = 10 * time.Second
 
+// logReady is etcd's log line for a member that has begun to serve clients.
+const logReady = "ready to serve client requests"
+
 // serveClients serves clients when the member is ready.
 func (n *Node) serveClients() error {
 	limit, err := observability.DescriptorLimit()
@@ -305,7 +308,9 @@ func (n *Node) serveClients() error {
 				serve = n.grpc.ServeWithoutKeepAlive
 			}
 		}
-		n.out.Logger.Info("ready to serve client requests")
+		if n.out.flight == nil { // Scripts wait for this line, so autopilot logs it when clients are admitted.
+			n.out.Logger.Info(logReady)
+		}
 		n.front(b, conns, n.withCommands(pages), serve, n.tls.forClients(b))
 		where := []zap.Field{zap.String("traffic", traffic), zap.String("address", b.Addr().String())}
 		if b.plain {

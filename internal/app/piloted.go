@@ -89,7 +89,8 @@ func (p *piloted) Info() autopilot.Info {
 			FirstRevision: r.firstRevision, Origin: r.origin.Digest, Former: p.former,
 		},
 		Applied: s.Applied(), Members: r.machine.Members.All(), Leader: p.m.replica.State().Leader,
-		Ready: isClosed(s.Ready()), Auth: r.machine.Auth.View().Enabled(),
+		Ready: isClosed(s.Ready()), Admits: !p.m.awaitsAdmission() && p.m.Closed.Check(nil) == nil,
+		Auth: r.machine.Auth.View().Enabled(),
 	}
 }
 
@@ -200,7 +201,9 @@ func (m *Member) awaitsAdmission() bool {
 	if !f.pilot.IsOpen() || !isClosed(m.Ready()) || !isMember || own.IsLearner {
 		return true
 	}
-	m.admitted.Store(true)
+	if m.admitted.CompareAndSwap(false, true) {
+		m.out.Logger.Info(logReady)
+	}
 	return false
 }
 

@@ -59,7 +59,7 @@ func (p *Pilot) accept(o *order) *control.Error {
 	o.given = p.cfg.Clock.Now()
 	p.order = o
 	published := o.request
-	p.publish(func(st *status) { st.Order = &published })
+	p.publish(func(st *status) { st.Order, st.Reason = &published, "a new cluster has been ordered" })
 	return nil
 }
 

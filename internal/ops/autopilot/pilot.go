@@ -418,7 +418,7 @@ func (p *Pilot) stopMember() {
 	}
 	p.member.Stop()
 	info := p.self().Info
-	info.Leader, info.Ready = 0, false
+	info.Leader, info.Ready, info.Admits = 0, false, false
 	p.member = nil
 	p.mu.Lock()
 	p.mu.member, p.mu.status.Info, p.mu.status.State = nil, info, control.Waiting

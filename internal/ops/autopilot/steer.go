@@ -246,6 +246,9 @@ func (p *Pilot) steerMember(ctx context.Context, s *survey) {
 		p.report(control.Waiting, reason)
 	case !s.self.Ready:
 		p.report(control.Waiting, "this member is catching up")
+	case !p.member.Info().Admits:
+		p.hurry = p.timers.held("not admitting") < settleTime
+		p.report(control.Waiting, "this member is checking its users before it lets clients in; see its /readyz")
 	default:
 		p.report(control.Serving, note)
 	}

@@ -53,6 +53,8 @@ type Info struct {
 	Applied base.Index          `json:"applied,omitzero"`
 	// Ready means that the member has applied an entry of its own since it started, and so has caught up once.
 	Ready bool `json:"ready,omitempty"`
+	// Admits means that the member lets clients in.
+	Admits bool `json:"admits,omitempty"`
 	// Auth means that authentication is enabled.
 	Auth bool `json:"auth,omitempty"`
 }
