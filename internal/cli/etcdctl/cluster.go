@@ -95,7 +95,10 @@ func (a *clusterStatus) simple(w *simpleWriter) {
 	}
 	w.printf("%s\n%s", paragraph("", a.Summary, a.width), texttable.Fit(rows, nil, a.width, 0, 1, 2, 3))
 
-	notes := a.byPeers(func(p control.Peer) string { return p.Reason })
+	var notes []string
+	if !a.summaryHasReasons() {
+		notes = a.byPeers(func(p control.Peer) string { return p.Reason })
+	}
 	notes = append(notes, a.byPeers(lastFailure)...)
 	notes = append(notes, generationNote(a.Generation)...)
 	for _, p := range a.Peers {
@@ -109,6 +112,13 @@ func (a *clusterStatus) simple(w *simpleWriter) {
 	for _, note := range notes {
 		w.printf("%s", paragraph("", note, a.width))
 	}
+}
+
+// summaryHasReasons reports whether all peers have the same reason, and the summary has already given it.
+func (a *clusterStatus) summaryHasReasons() bool {
+	return !slices.ContainsFunc(a.Peers, func(p control.Peer) bool {
+		return p.Reason != a.Peers[0].Reason || !strings.Contains(a.Summary, p.Reason)
+	})
 }
 
 // byPeers returns each distinct text once, after the peers that it applies to.

@@ -258,8 +258,9 @@ func (f *fakePeers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		<-r.Context().Done()
 	case reply == "hangup":
 		panic(http.ErrAbortHandler)
-	default: // KIND or KIND:MESSAGE
+	default: // KIND or KIND:LINE|LINE
 		kind, message, _ := strings.Cut(reply, ":")
+		message = strings.ReplaceAll(message, "|", "\n")
 		w.WriteHeader(http.StatusConflict)
 		_ = json.NewEncoder(w).Encode(control.Error{
 			Kind: control.ErrorKind(kind), Message: cmp.Or(message, "the member says "+kind+"\x1b"),
@@ -310,8 +311,13 @@ var fakeResults = map[string]any{
 	"creating":  threePeers("m1 is creating the cluster", control.Peer{State: control.Creating, Order: "c1"}),
 	"joining":   threePeers("the peers are joining", control.Peer{Cluster: "c1"}),
 	"failed":    threePeers("all 3 peers are empty", control.Peer{FailedOrder: "c1", Failure: "the disk is full"}),
-	"open":      openCluster("c1"),
-	"other":     openCluster("c2"),
+	"opening":   control.Status{Open: true, Cluster: "c1"},
+	"held":      threePeers("all 3 peers are empty", control.Peer{Order: "c1"}),
+	"agreed": control.Status{Summary: "No cluster: all are empty.", Peers: []control.Peer{
+		{Name: "m1", Listed: true, Reason: "all are empty"}, {Name: "m2", Listed: true, Reason: "all are empty"},
+	}},
+	"open":  openCluster("c1"),
+	"other": openCluster("c2"),
 	"troubled": control.Status{
 		Summary: "the cluster serves clients, but it cannot lose another voter, because two peers are not ready yet\u009b",
 		Generation: base.Generation{

@@ -152,7 +152,7 @@ func (k *controlClient) call(endpoint string, req *http.Request, result any) err
 	case rejection.Kind == control.Elsewhere:
 		return &endpointFailure{endpoint, askElsewhere, rejection.Message}
 	case rejection.Kind != "":
-		rejection.Message = safetext.Escape(rejection.Message)
+		rejection.Message = escapeLines(rejection.Message)
 		return &rejection
 	case resp.code == http.StatusNotFound:
 		return &endpointFailure{endpoint, notManaged, "it runs etcd, or Keelson without --peers"}
@@ -161,6 +161,16 @@ func (k *controlClient) call(endpoint string, req *http.Request, result any) err
 	text, _, _ := strings.Cut(string(resp.body[:min(len(resp.body), maxQuoted)]), "\n")
 	reason := strings.TrimSpace(fmt.Sprintf("HTTP status %d %s", resp.code, text))
 	return &endpointFailure{endpoint, noResponse, cmp.Or(resp.problem, reason)}
+}
+
+// escapeLines escapes a message that may have several lines, such as a list of restore points. It indents the later
+// lines, so that they cannot pass for other output.
+func escapeLines(text string) string {
+	lines := strings.Split(strings.TrimSpace(text), "\n")
+	for i, line := range lines {
+		lines[i] = safetext.Escape(line)
+	}
+	return strings.Join(lines, "\n  ")
 }
 
 type httpResponse struct {

@@ -194,7 +194,7 @@ func (u *upload) Read(p []byte) (int, error) {
 		return 0, io.ErrClosedPipe
 	}
 	if u.bar == nil {
-		fmt.Fprintf(u.c.Stderr, "Uploading the snapshot (%s)\n", humanize.Bytes(uint64(u.file.Size())))
+		fmt.Fprintln(u.c.Stderr, "Uploading the snapshot (in MB)")
 		u.bar = startBarIn(u.c, "MB", megabytes(u.file.Size()), func() int { return megabytes(u.sent.Load()) })
 	}
 	n, err := u.file.Read(p)

@@ -39,6 +39,7 @@ type order struct {
 	identity []byte        // the restore key, if any
 	patience time.Duration // how long submit tries
 	said     string        // the last line of progress
+	before   string        // the summary just before the last request
 	warned   []string      // the endpoints that have received the restore key without TLS
 }
 
@@ -131,6 +132,7 @@ func (o *order) submit(ctx context.Context, send sendFunc, changes bool) error {
 			}
 			lost = nil
 		}
+		o.before = status.Summary
 		err = send(ctx, endpoint)
 		if f, ok := errors.AsType[*endpointFailure](err); ok && f.kind == noResponse && changes {
 			lost = &lostRequest{cause: f, at: o.c.Clock.Now(), before: status}
@@ -210,19 +212,21 @@ func allRespond(status *control.Status) bool {
 
 func orderFailure(status *control.Status, p control.Peer) error {
 	peer := (&clusterStatus{Status: status}).label(p)
-	return errors.New(safetext.Escape(fmt.Sprintf("%s could not create the cluster: %s", peer, p.Failure)))
+	return errors.New(escapeLines(fmt.Sprintf("%s could not create the cluster: %s", peer, p.Failure)))
 }
 
 // follow prints the progress until the given cluster is open, or until it is clear that it never will be.
 func (o *order) follow(ctx context.Context, cluster string) error {
-	heard := o.c.Clock.Now() // when a member last responded
-	pending := heard         // when the order was last seen, or could have been hidden on a silent peer
+	start := o.c.Clock.Now()
+	heard := start   // when a member last responded
+	pending := start // when the order was last seen, or could have been hidden on a silent peer
 	for ; ; o.pause(ctx) {
 		status, endpoint, err := o.client.status(ctx, orderStatusTimeout)
 		all, _ := errors.AsType[endpointFailures](err)
 		now := o.c.Clock.Now()
 		switch {
 		case err == nil && status.Open && status.Cluster == cluster:
+			o.settle(ctx, status)
 			return nil
 		case ctx.Err() != nil:
 			return errors.New("stopped watching, but the members continue with the command; " + seeStatus)
@@ -252,13 +256,29 @@ func (o *order) follow(ctx context.Context, cluster string) error {
 			return orderFailure(status, status.Peers[failed])
 		case !status.Open && (mentions(status, cluster) || !allRespond(status)):
 			pending = now
-			o.say(status.Summary)
+			if status.Summary != o.before || now.Sub(start) >= statusLag { // it may still ask for this very command
+				o.say(status.Summary)
+			}
 		case now.Sub(pending) < statusLag: // the status may predate the order
 		case status.Open:
 			return failf(exitExists, "cluster %s has opened instead; %s", safetext.Escape(status.Cluster), seeStatus)
 		default:
 			return fmt.Errorf("the members dropped the command, probably because one of them restarted; "+
 				"run it again. The status is: %s", safetext.Escape(status.Summary))
+		}
+	}
+}
+
+// settle gives the peers a moment to notice that their cluster has opened, so that the user's next command finds all
+// of them serving. The order has succeeded in any case.
+func (o *order) settle(ctx context.Context, status *control.Status) {
+	deadline := o.c.Clock.Now().Add(statusLag)
+	for !status.Healthy && o.c.Clock.Now().Before(deadline) {
+		o.pause(ctx)
+		var err error
+		status, _, err = o.client.status(ctx, statusLag)
+		if err != nil {
+			return
 		}
 	}
 }
