@@ -45,8 +45,11 @@ func rejected(format string, args ...any) *control.Error {
 // all peers are.
 func (s *survey) survivors() ([]*status, *control.Error) {
 	if live := s.liveClusters(); len(live) > 0 {
+		if s.hasLostQuorum(live[0]) {
+			return nil, notYet("most voters have lost their disks, and %s has yet to notice", live[0].title())
+		}
 		return nil, &control.Error{Kind: control.NotNeeded, Message: fmt.Sprintf(
-			"%s belongs to cluster %s, which has a leader", live[0].title(), live[0].Cluster)}
+			"a cluster exists already: %s belongs to cluster %s, which has a leader", live[0].title(), live[0].Cluster)}
 	}
 	if err := s.checkAllRespond(); err != nil {
 		return nil, err
@@ -82,6 +85,23 @@ func (s *survey) survivors() ([]*status, *control.Error) {
 		}
 	}
 	return holders, nil
+}
+
+// hasLostQuorum reports whether so many voters of a peer's cluster have an empty peer at their address that the rest
+// are no quorum. A member goes on believing in its leader for an election timeout or two after that.
+func (s *survey) hasLostQuorum(st *status) bool {
+	voters, lost := 0, 0
+	for _, m := range st.Members {
+		if m.IsLearner {
+			continue
+		}
+		voters++
+		isEmptyAt := func(r response) bool { return r.seated() && r.status.Empty && slices.Contains(m.PeerURLs, r.url) }
+		if slices.ContainsFunc(s.listed(), isEmptyAt) {
+			lost++
+		}
+	}
+	return lost > 0 && voters-lost < membership.Quorum(voters)
 }
 
 // checkAllRespond returns an error unless every listed peer responds and has the same list. A peer that does not

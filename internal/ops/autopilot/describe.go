@@ -19,7 +19,11 @@ func (s *survey) describe() *control.Status {
 		out.Peers = append(out.Peers, describePeer(r, live))
 	}
 	if live == nil {
-		out.Summary = "There is no working cluster: " + cmp.Or(conflict, s.self.Reason, "there is no leader") + "."
+		out.Summary = s.summarizeOutage(conflict)
+		return out
+	}
+	if s.hasLostQuorum(live) {
+		out.Summary = "The cluster is not serving: most voters have lost their disks."
 		return out
 	}
 	// The members are placed as the cluster sees them, because this peer may be empty.
@@ -50,6 +54,14 @@ func (s *survey) describe() *control.Status {
 	return out
 }
 
+// summarizeOutage returns the summary for peers that have no leader.
+func (s *survey) summarizeOutage(conflict string) string {
+	if busy := s.statuses(func(st *status) bool { return st.Order != nil }); len(busy) > 0 {
+		return "The cluster is not open yet: " + busy[0].Reason + "."
+	}
+	return "No cluster is serving: " + cmp.Or(conflict, s.self.Reason, "there is no leader") + "."
+}
+
 func canLose(tolerance int) string {
 	if tolerance == 0 {
 		return "cannot lose another member"
@@ -59,7 +71,7 @@ func canLose(tolerance int) string {
 
 // firstProblem returns what keeps a cluster with a leader from being healthy, or "" if nothing does.
 func (s *survey) firstProblem(peers []control.Peer, live *status, voters int) string {
-	for _, peer := range peers {
+	for i, peer := range peers {
 		name := cmp.Or(peer.Name, address(peer.URL))
 		switch {
 		case !peer.Listed:
@@ -67,7 +79,7 @@ func (s *survey) firstProblem(peers []control.Peer, live *status, voters int) st
 		case peer.State == control.Silent:
 			return name + " does not respond"
 		case peer.State == control.Unmanaged || peer.State == control.Foreign:
-			return peer.Reason
+			return name + " " + s.responses[i].problem
 		case peer.State != control.Serving:
 			return fmt.Sprintf("%s is %s", name, peer.State)
 		case peer.Cluster != live.Cluster.String():
@@ -93,7 +105,7 @@ func describePeer(r response, live *status) control.Peer {
 	peer := control.Peer{URL: r.url, Listed: r.listed, State: r.state}
 	st := r.status
 	if st == nil {
-		peer.Reason = address(r.url) + " " + r.problem
+		peer.Reason = "it " + r.problem
 		if live == nil {
 			return peer
 		}
