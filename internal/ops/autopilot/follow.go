@@ -52,7 +52,9 @@ func (s *survey) invitation() *status {
 // from then on its quorum is a majority of the peers. A second cluster, whose disks may be hidden behind an unmounted
 // volume or a partition, needs such a majority too.
 func (s *survey) mayOpen() bool {
-	if s.isOpen(s.self) {
+	// Another member's word counts only for the same voters. This disk may be a copy from when it was the only one.
+	vouches := func(st *status) bool { return !st.Closed && slices.Equal(st.voters(), s.self.voters()) }
+	if len(s.fellows(vouches)) > 0 {
 		return true
 	}
 	return len(s.list) > 0 && len(s.seatsWithoutVoter()) == 0

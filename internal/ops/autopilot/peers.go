@@ -187,13 +187,27 @@ func (p *Pilot) findSelf(s *survey) string {
 	return found
 }
 
-// markImpostors discards the responses of peers that were reached under a listed URL that is not their own.
+// markImpostors discards the responses of peers that were reached under a listed URL that is not their own, and
+// of strangers that have taken over the address of an unlisted member.
 func (s *survey) markImpostors() {
 	for i := range s.listed() {
 		r := &s.responses[i]
 		if r.status != nil && r.status.Address != "" && r.status.Address != r.url && slices.Equal(r.status.List, s.list) {
 			r.state, r.problem = control.Foreign, "leads to "+r.status.title()
 			r.status = nil
+		}
+	}
+	for i := len(s.list); i < len(s.responses); i++ {
+		r := &s.responses[i]
+		if r.status == nil || r.status == s.self || slices.Contains(s.list, r.status.Address) {
+			continue
+		}
+		if !r.status.Empty && r.status.Cluster == 0 {
+			continue // It cannot read its disk, which may hold the data.
+		}
+		isFellow := func(l response) bool { return l.status != nil && l.status.sameCluster(&r.status.Identity) }
+		if !s.self.sameCluster(&r.status.Identity) && !slices.ContainsFunc(s.listed(), isFellow) {
+			r.status, r.state, r.problem = nil, control.Silent, "no longer has the member's data"
 		}
 	}
 }

@@ -116,6 +116,16 @@ func (info *Info) isVoter(id base.MemberID) bool {
 	return ok && !m.IsLearner
 }
 
+// voters returns the IDs of the voters in ascending order.
+func (info *Info) voters() (ids []base.MemberID) {
+	for _, m := range info.Members {
+		if !m.IsLearner {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
 // response is the result of asking one URL.
 type response struct {
 	url    string
