@@ -37,7 +37,8 @@ type record struct {
 	Former base.ClusterID `json:"former,omitzero"`
 	// Address is the listed URL at which the member last found itself.
 	Address string `json:"address,omitempty"`
-	// Aside is the name under which the files are being set aside. It is stored before the first file moves.
+	// Aside is the name under which the files are being set aside. It is stored before the first file moves, and
+	// cleared after the last.
 	Aside string `json:"aside,omitempty"`
 	// SupersededIn is set if the files were set aside because this generation continued without them.
 	SupersededIn base.GenerationID `json:"superseded_in,omitzero"`
@@ -77,17 +78,18 @@ func (d disk) isEmpty() (bool, error) {
 	if err := errors.Join(d.dirs.CheckFinished(d.fs), d.dirs.CheckWALDir(d.fs)); err != nil {
 		return false, err
 	}
-	if d.dirs.HasDB(d.fs) || d.dirs.Fenced(d.fs) {
+	if d.dirs.Fenced(d.fs) {
 		return false, nil
 	}
 	harmless := []string{lockName, recordName, keyring.FileName, "snap", "wal"}
 	isOther := func(name string) bool { return !slices.Contains(harmless, strings.TrimSuffix(name, ".tmp")) }
+	isNotGuard := func(name string) bool { return name != path.Base(d.dirs.DB()) || !d.dirs.Guarded(d.fs) }
 	for _, check := range []struct {
 		dir    string
 		isData func(name string) bool
 	}{
 		{d.dirs.Member, isOther},
-		{d.dirs.Checkpoints, func(name string) bool { return name != path.Base(d.dirs.DB()) }},
+		{d.dirs.Checkpoints, isNotGuard},
 		{d.dirs.WAL, isRaftLogFile},
 		{path.Join(d.dirs.Member, "wal"), isRaftLogFile},
 	} {
@@ -206,16 +208,16 @@ func (d disk) kept() []string {
 
 // checkDamageLimit returns an error if too many damaged directories were set aside within the last day.
 func (d disk) checkDamageLimit(now time.Time) error {
-	recent := 0
+	recent := map[string]bool{} // A separate raft log has a second directory of the same name.
 	for _, dir := range d.dirs.Replaced(d.fs) {
 		stamp, _, _ := strings.Cut(strings.TrimPrefix(path.Base(dir), datadir.ReplacedPrefix), "-")
 		at, err := time.Parse(stampLayout, stamp)
 		if err == nil && now.Sub(at) < 24*time.Hour {
-			recent++
+			recent[path.Base(dir)] = true
 		}
 	}
-	if recent >= maxDamagedPerDay {
-		return fmt.Errorf("damaged files were already replaced %d times within a day; replace the disk", recent)
+	if len(recent) >= maxDamagedPerDay {
+		return fmt.Errorf("damaged files were already replaced %d times within a day; replace the disk", len(recent))
 	}
 	return nil
 }
@@ -237,8 +239,13 @@ func (d disk) setAside(why departure, generation base.GenerationID, now time.Tim
 	if err != nil {
 		return "", err
 	}
+	// A closed cluster must stay closed if the files run again, after a crash or because an operator moves them back.
+	rec, err := d.load()
+	if err != nil {
+		return "", err
+	}
 	first := prefix + now.UTC().Format(stampLayout)
-	rec := record{Aside: first}
+	rec.Aside, rec.SupersededIn = first, 0
 	for n := 2; slices.Contains(names, rec.Aside); n++ { // The clock may have been set back.
 		rec.Aside = fmt.Sprintf("%s-%d", first, n)
 	}
@@ -249,7 +256,7 @@ func (d disk) setAside(why departure, generation base.GenerationID, now time.Tim
 	if err := d.save(d.dirs.Member, rec); err != nil {
 		return "", err
 	}
-	if err := d.moveAside(rec.Aside); err != nil {
+	if err := d.moveAside(rec); err != nil {
 		return "", err
 	}
 	if blank {
@@ -259,13 +266,18 @@ func (d disk) setAside(why departure, generation base.GenerationID, now time.Tim
 }
 
 // moveAside moves the member's directory last, because it holds the record that says to go on after a crash.
-func (d disk) moveAside(name string) error {
+func (d disk) moveAside(rec record) error {
 	if !d.dirs.WALInside() {
-		if err := d.moveRaftLog(d.dirs.WAL, path.Join(d.dirs.WAL, name)); err != nil {
+		if err := d.moveRaftLog(d.dirs.WAL, path.Join(d.dirs.WAL, rec.Aside)); err != nil {
 			return err
 		}
 	}
-	return vfs.Move(d.fs, d.dirs.Member, path.Join(d.dirs.Data, name))
+	dir := path.Join(d.dirs.Data, rec.Aside)
+	if err := vfs.Move(d.fs, d.dirs.Member, dir); err != nil {
+		return err
+	}
+	rec.Aside = "" // If an operator moves the directory back, that must not look like an interrupted move.
+	return d.save(dir, rec)
 }
 
 // moveRaftLog moves the files of a raft log between two directories on one file system.
@@ -332,7 +344,7 @@ func (d disk) install(rec record, now time.Time) error {
 // resume completes an interrupted setAside or install, and otherwise removes the remains of an interrupted build.
 func (d disk) resume(now time.Time) error {
 	if rec, err := d.read(d.dirs.Member); err == nil && rec.Aside != "" && d.isInterrupted(rec) {
-		if err := d.moveAside(rec.Aside); err != nil {
+		if err := d.moveAside(rec); err != nil {
 			return err
 		}
 	}
@@ -342,6 +354,10 @@ func (d disk) resume(now time.Time) error {
 		return d.discardBuilding()
 	}
 	if err != nil {
+		return err
+	}
+	// The process may have been killed before its last step was durable, and the next steps depend on that one.
+	if err := errors.Join(d.fs.SyncDir(b.Member), d.fs.SyncDir(d.dirs.Data)); err != nil {
 		return err
 	}
 	if err := d.clear(now); err != nil {
@@ -358,9 +374,8 @@ func (d disk) resume(now time.Time) error {
 	return d.discardBuilding()
 }
 
-// isInterrupted reports whether files whose record names a directory were on their way there. An operator who moves
-// the files back brings the same record along, but then a separate raft log has no directory of that name, and a raft
-// log inside the member's directory needs no second step.
+// isInterrupted reports whether files whose record names a directory were on their way there. If nothing has moved
+// yet, the member can simply run again. A raft log inside the member's directory needs no second step.
 func (d disk) isInterrupted(rec record) bool {
 	if d.dirs.WALInside() {
 		return false

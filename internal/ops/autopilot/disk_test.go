@@ -1,0 +1,416 @@
+package autopilot
+
+import (
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/wal"
+)
+
+var epoch = time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
+
+const (
+	firstSegment  = "0000000000000000-0000000000000000.wal"
+	secondSegment = "0000000000000001-0000000000000009.wal"
+)
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// writeFile durably creates a file and its directory.
+func writeFile(t testing.TB, d disk, name, text string) {
+	t.Helper()
+	must(t, d.makeDir(path.Dir(name)))
+	must(t, vfs.WriteFile(d.fs, name, []byte(text)))
+	must(t, d.fs.SyncDir(path.Dir(name)))
+}
+
+// blankLog returns a raft log segment that names member 1 of cluster 2, and has no entries.
+var blankLog = sync.OnceValues(func() ([]byte, error) {
+	mem := memfs.NewMem()
+	w, err := wal.Create(wal.Options{FS: mem, Dir: "/wal", FirstBytes: 4096}, wal.AppendMetadata(nil, 1, 2))
+	if err != nil {
+		return nil, err
+	}
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+	return vfs.ReadFile(mem, "/wal/"+firstSegment, 1<<20)
+})
+
+func writeBlankLog(t testing.TB, d disk) {
+	t.Helper()
+	segment, err := blankLog()
+	must(t, err)
+	writeFile(t, d, path.Join(d.dirs.WAL, firstSegment), string(segment))
+}
+
+// memberFiles returns the names of the files that stand for a member's data.
+func memberFiles(dirs datadir.Dirs) []string {
+	return []string{
+		path.Join(dirs.WAL, firstSegment), path.Join(dirs.WAL, secondSegment),
+		path.Join(dirs.Checkpoints, checkpoint.FileName(9)),
+	}
+}
+
+// writeMember writes the files of a member. Each has the owner's name as its content.
+func writeMember(t testing.TB, d disk, owner string) {
+	t.Helper()
+	for _, name := range memberFiles(d.dirs) {
+		writeFile(t, d, name, owner)
+	}
+}
+
+// filesOf returns the sorted names of all files below a directory whose content is the owner's name.
+func filesOf(t testing.TB, fsys vfs.FS, dir, owner string) (found []string) {
+	t.Helper()
+	names, err := fsys.List(dir)
+	must(t, err)
+	for _, name := range names {
+		name = path.Join(dir, name)
+		info, err := fsys.Stat(name)
+		must(t, err)
+		if info.IsDir {
+			found = append(found, filesOf(t, fsys, name, owner)...)
+			continue
+		}
+		text, err := vfs.ReadFile(fsys, name, 1<<20)
+		must(t, err)
+		if string(text) == owner {
+			found = append(found, name)
+		}
+	}
+	slices.Sort(found)
+	return found
+}
+
+// whereIs returns "in place", "aside" or "gone" if that is true of all files of a member, and their names otherwise.
+func whereIs(t testing.TB, d disk, owner string) string {
+	t.Helper()
+	found, own := filesOf(t, d.fs, "/", owner), slices.Sorted(slices.Values(memberFiles(d.dirs)))
+	notAside := func(name string) bool { return !slices.ContainsFunc(strings.Split(name, "/"), isAside) }
+	switch {
+	case len(found) == 0:
+		return "gone"
+	case slices.Equal(found, own):
+		return "in place"
+	case len(found) == len(own) && !slices.ContainsFunc(found, notAside):
+		return "aside"
+	}
+	return fmt.Sprint(found)
+}
+
+// forEachLayout runs a test with the raft log inside the data directory, and with it on a volume of its own.
+func forEachLayout(t *testing.T, test func(*testing.T, *memfs.Mem, disk)) {
+	for name, walDir := range map[string]string{"default": "", "wal-dir": "/wal"} {
+		t.Run(name, func(t *testing.T) {
+			mem := memfs.NewMem()
+			d := disk{mem, datadir.Of("/data", walDir)}
+			for _, dir := range []string{"/data", "/wal"} {
+				must(t, d.makeDir(dir))
+				must(t, mem.Mount(dir))
+			}
+			test(t, mem, d)
+		})
+	}
+}
+
+// cutPower returns the disk as it may be found after a power cut before each operation of a change, and after the
+// change.
+func cutPower(t testing.TB, mem *memfs.Mem, modes []memfs.CrashMode, change func() error) map[string]*memfs.Mem {
+	t.Helper()
+	images := map[string]*memfs.Mem{}
+	take := func(when string) {
+		for seed, mode := range modes {
+			images[fmt.Sprintf("%s (%v, seed %d)", when, mode, seed)] = mem.CrashClone(mode, uint64(seed+len(images)))
+		}
+	}
+	mem.OnOp(func(n int, op memfs.Op, name string) { take(fmt.Sprintf("before step %d, %v %s", n, op, name)) })
+	must(t, change())
+	mem.OnOp(nil)
+	take("at the end")
+	return images
+}
+
+// checkPowerCuts cuts the power during a change. It also kills the process there, which leaves steps that are not
+// durable, and cuts the power during the resume that follows. It calls check once a resume has completed.
+func checkPowerCuts(t *testing.T, mem *memfs.Mem, dirs datadir.Dirs, change func() error, check func(string, disk)) {
+	t.Helper()
+	modes := []memfs.CrashMode{memfs.CrashLose, memfs.CrashKeep, memfs.CrashRandom, memfs.CrashRandom, memfs.CrashKill}
+	again := []memfs.CrashMode{memfs.CrashLose, memfs.CrashRandom}
+	later := epoch.Add(time.Minute)
+	first := cutPower(t, mem, modes, change)
+	for _, when := range slices.Sorted(maps.Keys(first)) {
+		second := map[string]*memfs.Mem{"no other": first[when]}
+		if strings.Contains(when, memfs.CrashKill.String()) {
+			second = cutPower(t, first[when], again, func() error { return disk{first[when], dirs}.resume(later) })
+		}
+		for _, then := range slices.Sorted(maps.Keys(second)) {
+			d, cuts := disk{second[then], dirs}, fmt.Sprintf("after power cuts %s and %s", when, then)
+			if err := d.resume(later); err != nil {
+				t.Fatalf("%s: resume failed: %v", cuts, err)
+			}
+			check(cuts, d)
+		}
+	}
+}
+
+func isEmptyDisk(t testing.TB, d disk) bool {
+	t.Helper()
+	empty, err := d.isEmpty()
+	must(t, err)
+	return empty
+}
+
+// wantRecord checks the part of the record that describes the member's cluster.
+func wantRecord(t testing.TB, when string, d disk, want record) {
+	t.Helper()
+	got, err := d.load()
+	must(t, err)
+	if got.Closed != want.Closed || got.Former != want.Former {
+		t.Fatalf("%s: the record is %+v, want %+v", when, got, want)
+	}
+}
+
+// TestSetAsideSurvivesPowerCuts checks that the files end up together, and that a closed cluster stays closed. Its
+// founder is a quorum by itself, so it would otherwise serve clients next to the cluster that it gave way to.
+func TestSetAsideSurvivesPowerCuts(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, mem *memfs.Mem, d disk) {
+		rec := record{Closed: true, Former: 7}
+		writeMember(t, d, "old")
+		must(t, d.save(d.dirs.Member, rec))
+		setAside := func() error {
+			_, err := d.setAside(departure{superseded: true}, 5, epoch)
+			return err
+		}
+		checkPowerCuts(t, mem, d.dirs, setAside, func(cuts string, d disk) {
+			where, empty := whereIs(t, d, "old"), isEmptyDisk(t, d)
+			switch {
+			case where == "aside" && empty:
+			case where == "in place" && !empty && !strings.HasPrefix(cuts, "after power cuts at the end"):
+				wantRecord(t, cuts, d, rec)
+			default:
+				t.Fatalf("%s: the files are %s, and isEmpty = %v; want them all in one place", cuts, where, empty)
+			}
+		})
+	})
+}
+
+func TestInstallSurvivesPowerCuts(t *testing.T) {
+	for _, before := range []string{"in place", "gone"} {
+		t.Run("old files "+before, func(t *testing.T) {
+			forEachLayout(t, func(t *testing.T, mem *memfs.Mem, d disk) {
+				must(t, d.prepare(record{}))
+				after := "gone"
+				if before == "in place" {
+					writeMember(t, d, "old")
+					after = "aside"
+				}
+				rec := record{Closed: true, Former: 7}
+				writeMember(t, disk{mem, d.building()}, "new")
+				checkPowerCuts(t, mem, d.dirs, func() error { return d.install(rec, epoch) }, func(cuts string, d disk) {
+					old, built := whereIs(t, d, "old"), whereIs(t, d, "new")
+					switch {
+					case old == after && built == "in place":
+						wantRecord(t, cuts, d, rec)
+					case old == before && built == "gone" && !strings.HasPrefix(cuts, "after power cuts at the end"):
+					default:
+						t.Fatalf("%s: the old files are %s and the new ones are %s; want all or nothing", cuts, old, built)
+					}
+				})
+			})
+		})
+	}
+}
+
+// TestMovingFilesBack checks that files stay where an operator has put them, and that nothing overwrites the raft log
+// that the operator has not moved yet.
+func TestMovingFilesBack(t *testing.T) {
+	for _, how := range []string{"moved", "copied", "forgotten"} {
+		t.Run("raft log "+how, func(t *testing.T) {
+			forEachLayout(t, func(t *testing.T, mem *memfs.Mem, d disk) {
+				rec := record{Closed: true, Former: 7}
+				writeMember(t, d, "old")
+				must(t, d.save(d.dirs.Member, rec))
+				kept, err := d.setAside(departure{superseded: true}, 5, epoch)
+				must(t, err)
+				writeMember(t, d, "new")
+
+				must(t, mem.Rename(d.dirs.Member, "/data/unwanted"))
+				must(t, mem.Rename(kept, d.dirs.Member))
+				for _, segment := range []string{firstSegment, secondSegment} {
+					switch {
+					case d.dirs.WALInside():
+					case how == "moved":
+						must(t, mem.Rename(path.Join("/wal", path.Base(kept), segment), path.Join("/wal", segment)))
+					case how == "copied":
+						writeFile(t, d, path.Join("/wal", segment), "old")
+					}
+				}
+				want := filesOf(t, mem, "/", "old")
+				must(t, d.resume(epoch))
+				if got := filesOf(t, mem, "/", "old"); !slices.Equal(got, want) {
+					t.Errorf("after resume, the old files are %q, want %q", got, want)
+				}
+				wantRecord(t, "after moving the files back", d, rec)
+			})
+		})
+	}
+}
+
+func TestIsEmpty(t *testing.T) {
+	for name, want := range map[string]bool{
+		"/data/lost+found/x":                   true,
+		"/data/member.before-1/wal/0.wal":      true,
+		"/data/member/LOCK":                    true,
+		"/data/member/autopilot.tmp":           true,
+		"/data/member/snap/db/hint":            true,
+		"/wal/0.tmp":                           true,
+		"/data/member/snap/db":                 false,
+		"/data/member/snap/1.snap":             false,
+		"/data/member/revlog/1":                false,
+		"/data/member/unknown":                 false,
+		"/data/member/wal/0.wal":               false,
+		"/data/proxy":                          false,
+		"/wal/0.wal":                           false,
+		"/wal/0.wal.broken":                    false,
+		"/data/member.restoring/snap/1.snap":   false,
+		"/data/member.recovering/snap/1.snap":  false,
+		"/data/member.adopting":                false,
+		"/data/member/wal/KEELSON-raft-log.no": true,
+	} {
+		d := disk{memfs.NewMem(), datadir.Of("/data", "/wal")}
+		writeFile(t, d, name, "")
+		if got, err := d.isEmpty(); got != want {
+			t.Errorf("with the file %s, isEmpty = %v, %v; want %v", name, got, err, want)
+		}
+	}
+}
+
+func TestErrorsNeverCountAsEmpty(t *testing.T) {
+	for _, name := range []string{"/data/member/snap/db", "/data/member/snap/1.snap", "/wal/0.wal"} {
+		for _, op := range []memfs.Op{memfs.OpList, memfs.OpStat} {
+			faulty := memfs.NewFaulty(memfs.NewMem())
+			d := disk{faulty, datadir.Of("/data", "/wal")}
+			writeFile(t, d, name, "data")
+			faulty.Inject(memfs.Rule{Op: op, Err: syscall.EIO})
+			if empty, _ := d.isEmpty(); empty {
+				t.Errorf("with the file %s and a failing %v, isEmpty = true, want false", name, op)
+			}
+		}
+	}
+}
+
+// TestWhichCopiesAreKept sets files aside twice, and checks what becomes of the first copy.
+func TestWhichCopiesAreKept(t *testing.T) {
+	removed := departure{superseded: true}
+	for _, c := range []struct {
+		name          string
+		first, second departure
+		generations   [2]base.GenerationID
+		want          string
+	}{
+		{"removed twice from one generation", removed, removed, [2]base.GenerationID{5, 5}, "gone"},
+		{"removed from two generations", removed, removed, [2]base.GenerationID{5, 6}, "aside"},
+		{"unknown generations", removed, removed, [2]base.GenerationID{}, "aside"},
+		{"a predecessor", departure{}, removed, [2]base.GenerationID{5, 5}, "aside"},
+		{"two predecessors", departure{}, departure{}, [2]base.GenerationID{5, 5}, "aside"},
+		{"damaged", departure{damaged: true}, removed, [2]base.GenerationID{5, 5}, "aside"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			forEachLayout(t, func(t *testing.T, _ *memfs.Mem, d disk) {
+				for i, why := range []departure{c.first, c.second} {
+					writeMember(t, d, fmt.Sprint("copy ", i))
+					// An operator has moved these files back, so their record is out of date.
+					must(t, d.save(d.dirs.Member, record{SupersededIn: 5}))
+					_, err := d.setAside(why, c.generations[i], epoch) // The clock stands still.
+					must(t, err)
+				}
+				if first, second := whereIs(t, d, "copy 0"), whereIs(t, d, "copy 1"); first != c.want || second != "aside" {
+					t.Errorf("the copies are %s and %s, want %s and aside", first, second, c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestOnlyBlankFilesAreDeleted(t *testing.T) {
+	for _, extra := range []string{"", checkpoint.FileName(9), "db"} {
+		forEachLayout(t, func(t *testing.T, _ *memfs.Mem, d disk) {
+			must(t, d.prepare(record{}))
+			must(t, d.makeDir(d.dirs.Checkpoints))
+			writeBlankLog(t, d)
+			if extra != "" {
+				writeFile(t, d, path.Join(d.dirs.Checkpoints, extra), "data")
+			}
+			_, err := d.setAside(departure{}, 0, epoch)
+			must(t, err)
+			if kept, want := len(d.kept()) > 0, extra != ""; kept != want {
+				t.Errorf("with a blank raft log and the file %q, the files were kept: %v, want %v", extra, kept, want)
+			}
+		})
+	}
+}
+
+func TestSetAsideRespectsTheLock(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, mem *memfs.Mem, d disk) {
+		writeMember(t, d, "old")
+		lock, err := mem.Lock(path.Join(d.dirs.Member, lockName))
+		must(t, err)
+		defer lock.Close()
+		_, err = d.setAside(departure{}, 0, epoch)
+		if where := whereIs(t, d, "old"); err == nil || where != "in place" {
+			t.Errorf("setAside of locked files returned %v and left them %s; want an error, and them in place", err, where)
+		}
+	})
+}
+
+func TestDamageLimit(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, _ *memfs.Mem, d disk) {
+		for i := range maxDamagedPerDay {
+			if err := d.checkDamageLimit(epoch); err != nil {
+				t.Errorf("after %d replacements, checkDamageLimit = %v, want nil", i, err)
+			}
+			writeMember(t, d, "damaged")
+			_, err := d.setAside(departure{damaged: true}, 0, epoch)
+			must(t, err)
+		}
+		if d.checkDamageLimit(epoch.Add(23*time.Hour)) == nil || d.checkDamageLimit(epoch.Add(25*time.Hour)) != nil {
+			t.Error("checkDamageLimit does not reject another replacement for exactly one day")
+		}
+	})
+}
+
+func TestLoad(t *testing.T) {
+	for text, wantClosed := range map[string]bool{
+		"":                         false, // There is no file.
+		`{}`:                       false,
+		`{"closed":true}`:          true,
+		`{"clo`:                    true,
+		`{"aside":"../../etc"}`:    true,
+		`{"aside":"member.other"}`: true,
+	} {
+		d := disk{memfs.NewMem(), datadir.Of("/data", "")}
+		writeBlankLog(t, d)
+		if text != "" {
+			writeFile(t, d, path.Join(d.dirs.Member, recordName), text)
+		}
+		wantRecord(t, "with the file "+text, d, record{Closed: wantClosed})
+	}
+}
