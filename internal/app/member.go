@@ -422,6 +422,7 @@ func (m *Member) newReplica() (*replica.Replica, error) {
 		Log:       timedLog{m.r.wal, m.traffic},
 		Machine:   m.Server.Applier,
 		Snapshots: m.Server.Applier,
+		Spool:     m.newSpool(),
 		Transport: m.peers,
 		Connected: m.peers.connected,
 		Advanced:  m.Server.Applier.Advanced,
@@ -430,6 +431,8 @@ func (m *Member) newReplica() (*replica.Replica, error) {
 		Hooks: replica.Hooks{
 			HeartbeatLate:    m.out.Metrics.ServerHooks().HeartbeatLate,
 			ConditionChanged: m.Server.Applier.ConditionChanged,
+			Dropped:          m.countDropped,
+			Spooled:          m.out.Metrics.Server.ForwardedSpooled.Inc,
 		},
 		Tick:           m.cfg.Raft.Heartbeat(),
 		ElectionTicks:  m.cfg.Raft.ElectionTicks(),

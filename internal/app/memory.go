@@ -31,7 +31,8 @@ type memoryPlan struct {
 	uploadPart int64 // a part of a backup that is uploaded to S3; 0 without such backups
 
 	// Messages are dropped, or proposals rejected, at these limits. They are several times the limits at which
-	// writes wait, so that the members of a cluster with equal memory limits do not reach them.
+	// writes wait, so that the members of a cluster with equal memory limits do not reach them. Forwarded proposals
+	// beyond their limit wait on disk; see newSpool.
 	pending   int64 // proposals that wait for a leader or for the backlog; clients are charged for them
 	received  int64 // messages from peers that wait for raft, and again forwarded proposals that wait
 	unstored  int64 // entries that wait for the disk

@@ -93,6 +93,17 @@ type Snapshots interface {
 	SnapshotIgnored(s *pb.Snapshot)
 }
 
+// Spool is a first-in, first-out queue on disk for forwarded proposals. Any goroutine may call its methods.
+type Spool interface {
+	// Put appends a copy of m. After an error, m is not in the queue.
+	Put(m *pb.Message) error
+	// Take removes and returns the oldest message, or nil if there is none. An error means that one message was
+	// removed and is lost.
+	Take() (*pb.Message, error)
+	// Clear discards all messages.
+	Clear()
+}
+
 // Hooks report events for metrics. Each may be nil. None may block.
 type Hooks struct {
 	// HeartbeatLate reports a heartbeat sent more than one interval late. The raft lock is held.
@@ -104,6 +115,8 @@ type Hooks struct {
 	ConditionChanged func()
 	// Dropped reports that a peer's message was dropped because of a limit. The raft lock may be held.
 	Dropped func(t pb.MessageType)
+	// Spooled reports that a message with forwarded proposals was written to the Spool.
+	Spooled func()
 }
 
 // Transport sends raft messages to other members, never a MsgSnap. Send must not block. It may drop
@@ -126,6 +139,7 @@ type Config struct {
 	Log       Log
 	Machine   Machine
 	Snapshots Snapshots // nil if this member cannot send or install any
+	Spool     Spool     // nil if forwarded proposals that do not fit into memory are to be dropped
 	Transport Transport
 	Hooks     Hooks
 	// Connected reports whether there is a connection to another member. A follower that neither

@@ -13,6 +13,8 @@
 //	        idle it does the machine's background work in small slices. It waits for the raft lock only
 //	        to change raft's configuration.
 //
+// With a Spool, a fourth goroutine moves forwarded proposals from the disk to the inbox (overflow.go).
+//
 // All input for raft goes through the inbox. A goroutine that holds the raft lock drains the
 // inbox, steps raft with its content and carries out the result; this is called a pass. The three
 // goroutines and the proposing goroutines all run passes (process.go). The log goroutine also
@@ -43,7 +45,7 @@
 //	own proposals        MaxPendingBytes, then ErrBusy
 //	a leader's log       MaxBacklogBytes ahead of the machine, then own and forwarded proposals wait
 //	messages of peers    MaxReceivedMessages and MaxReceivedBytes, then they are dropped
-//	forwarded proposals  the same limits again while there is no leader, then they are dropped
+//	forwarded proposals  the same limits again, then they wait in the Spool; dropped if that is full
 //	entries to store     MaxUnstoredBytes, then entries of a leader are dropped
 //	sent to a follower   MaxInflightBytes ahead of its acknowledgements
 //	committed entries    MaxBatchBytes in one step of raft

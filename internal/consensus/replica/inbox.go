@@ -14,12 +14,31 @@ import (
 type inbox struct {
 	wake chan struct{} // wakes the loop; holds one token
 
-	mu            sync.Mutex
-	in            batch
-	pendingBytes  int // size of the proposals that are queued or held
-	receivedBytes int // size of in.messages
-	controls      int // number of messages without entries; see putMessage
-	closed        bool
+	mu           sync.Mutex
+	in           batch
+	pendingBytes int  // size of the proposals that are queued or held
+	received     load // the messages in in.messages that are neither controls nor proposals
+	controls     int  // number of messages without entries; see putMessage
+	forwarded    load // other members' proposals, in in.messages or in Replica.forwarded
+	closed       bool
+}
+
+// load is the number and the size of some messages.
+type load struct{ messages, bytes int }
+
+func (l *load) add(bytes int) {
+	l.messages++
+	l.bytes += bytes
+}
+
+// tryAdd adds a message if that stays within the limits of c, and reports whether it did. The first message may
+// have any size.
+func (l *load) tryAdd(bytes int, c *Config) bool {
+	if l.messages >= c.MaxReceivedMessages || l.messages > 0 && l.bytes+bytes > c.MaxReceivedBytes {
+		return false
+	}
+	l.add(bytes)
+	return true
 }
 
 // batch is the content of an inbox.
@@ -67,7 +86,7 @@ func (m *inbox) putProposal(p *Proposal, limit int) error {
 
 // putMessage adds a peer's message, within the limits of c. Messages without entries (votes,
 // heartbeats, acknowledgments) are counted separately, so that a flood of entries cannot displace
-// a leader's heartbeat.
+// a leader's heartbeat. So are proposals, which count until releaseForwarded is called.
 func (m *inbox) putMessage(msg *pb.Message, c *Config) bool {
 	control := len(msg.Entries) == 0 && msg.Snapshot == nil && len(msg.Context) <= maxControlContext
 	bytes := 0
@@ -75,12 +94,15 @@ func (m *inbox) putMessage(msg *pb.Message, c *Config) bool {
 		bytes = messageBytes(msg)
 	}
 	m.mu.Lock()
-	ok := !m.closed
-	if control {
-		ok = ok && m.controls < c.MaxReceivedMessages
-	} else {
-		ok = ok && len(m.in.messages)-m.controls < c.MaxReceivedMessages &&
-			(m.receivedBytes == 0 || m.receivedBytes+bytes <= c.MaxReceivedBytes)
+	ok := false
+	switch {
+	case m.closed:
+	case control:
+		ok = m.controls < c.MaxReceivedMessages
+	case msg.GetType() == pb.MsgProp:
+		ok = m.forwarded.tryAdd(bytes, c)
+	default:
+		ok = m.received.tryAdd(bytes, c)
 	}
 	if !ok {
 		m.mu.Unlock()
@@ -89,7 +111,6 @@ func (m *inbox) putMessage(msg *pb.Message, c *Config) bool {
 	if control {
 		m.controls++
 	}
-	m.receivedBytes += bytes
 	m.in.messages = append(m.in.messages, msg)
 	m.mu.Unlock()
 	m.signal()
@@ -140,7 +161,7 @@ func (m *inbox) drain(last batch) batch {
 		acks: last.acks[:0], reads: last.reads[:0], calls: last.calls[:0],
 		unreachable: last.unreachable[:0],
 	}
-	m.receivedBytes, m.controls = 0, 0
+	m.received, m.controls = load{}, 0
 	m.mu.Unlock()
 	return out
 }
@@ -149,6 +170,21 @@ func (m *inbox) drain(last batch) batch {
 func (m *inbox) release(bytes int) {
 	m.mu.Lock()
 	m.pendingBytes -= bytes
+	m.mu.Unlock()
+}
+
+// releaseForwarded subtracts forwarded proposals that do not wait anymore.
+func (m *inbox) releaseForwarded(l load) {
+	m.mu.Lock()
+	m.forwarded.messages -= l.messages
+	m.forwarded.bytes -= l.bytes
+	m.mu.Unlock()
+}
+
+// chargeForwarded counts a forwarded proposal that has to wait again, whatever the limits.
+func (m *inbox) chargeForwarded(msg *pb.Message) {
+	m.mu.Lock()
+	m.forwarded.add(messageBytes(msg))
 	m.mu.Unlock()
 }
 

@@ -141,7 +141,7 @@ func (r *Replica) removesSelf(cc *pb.ConfChange) bool {
 
 // forwardedRemoval reports whether a forwarded proposal removes this member.
 func (r *Replica) forwardedRemoval() bool {
-	for _, m := range r.forwarded.msgs {
+	for _, m := range r.forwarded {
 		for _, e := range m.Entries {
 			var cc pb.ConfChange
 			if e.GetType() == pb.EntryConfChange && proto.Unmarshal(e.Data, &cc) == nil && r.removesSelf(&cc) {

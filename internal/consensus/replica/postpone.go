@@ -34,9 +34,7 @@ func (r *Replica) proposeForwarded(m *pb.Message) {
 			continue
 		}
 		if len(r.postponed.msgs) >= maxPostponed {
-			if r.cfg.Hooks.Dropped != nil {
-				r.cfg.Hooks.Dropped(pb.MsgProp)
-			}
+			r.overflow.drop(ErrConfPending)
 			continue
 		}
 		r.postponed.msgs = append(r.postponed.msgs, &pb.Message{
@@ -54,7 +52,8 @@ func (r *Replica) retryPostponed() {
 		return
 	}
 	for _, m := range p.msgs {
-		r.forwarded.add(m, &r.cfg)
+		r.inbox.chargeForwarded(m)
+		r.forwarded = append(r.forwarded, m)
 	}
 	*p = postponed{}
 }

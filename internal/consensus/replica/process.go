@@ -75,8 +75,15 @@ func (r *Replica) processInbox(onLog bool) (own *pb.Message) {
 	}
 	r.receive(in.messages)
 	r.processReady() // the messages may have announced a leader, which the proposals need
-	r.takeForwarded()
-	r.propose(in.proposals)
+	if len(r.held) > 0 {
+		// Own proposals that have had to wait go first, or a steady supply from the spool would starve them.
+		// They cannot starve forwarded proposals in turn, because the caller admits only a window of them.
+		r.propose(in.proposals)
+		r.takeForwarded()
+	} else {
+		r.takeForwarded()
+		r.propose(in.proposals)
+	}
 	r.readIndex(in.reads)
 	r.processReady()
 	own = r.queueCommitted(onLog)

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -11,14 +12,17 @@ import (
 	"keelson/internal/base"
 )
 
-// Receive queues another member's message for raft and takes ownership of it. It never blocks. It returns
-// false if the message was dropped, either because a limit is reached or because the message is invalid.
-// Raft recovers from lost messages.
+// Receive queues another member's message for raft and takes ownership of it. It returns false if the
+// message was dropped, either because a limit is reached or because the message is invalid. Receive never waits
+// for raft or for another member. It waits for the disk only to spool a proposal (overflow.go).
 func (r *Replica) Receive(m *pb.Message) bool {
 	if err := r.checkMessage(m); err != nil {
 		r.log.Warn("rejected a raft message", zap.Stringer("type", m.GetType()),
 			zap.Stringer("from", base.MemberID(m.GetFrom())), zap.Error(err))
 		return false
+	}
+	if m.GetType() == pb.MsgProp {
+		return r.overflow.receive(m)
 	}
 	full := m.GetType() == pb.MsgApp && len(m.Entries) > 0 && r.unstored.Load() > r.cfg.MaxUnstoredBytes
 	if !full && r.inbox.putMessage(m, &r.cfg) {
@@ -133,7 +137,7 @@ func (r *Replica) receive(msgs []*pb.Message) {
 		case m.GetType() == pb.MsgApp && (r.fitsMachine(m.Entries...) != fits || !r.logSpace.takeAll(m.Entries)):
 			r.dropped(m.GetType())
 		case m.GetType() == pb.MsgProp:
-			r.forwarded.add(m, &r.cfg)
+			r.forwarded = append(r.forwarded, m)
 		case m.GetType() == pb.MsgSnap:
 			r.receiveSnapshot(m)
 		case m.GetType() == pb.MsgTimeoutNow && (r.logStalled || r.condition.isClusterHealthier(r.state)):
@@ -158,33 +162,15 @@ func (r *Replica) receiveSnapshot(m *pb.Message) {
 	}
 }
 
-// forwarded holds other members' proposals until there is a leader and space in the log. Those
-// beyond the bounds of the inbox are dropped, like a lost message.
-type forwarded struct {
-	msgs  []*pb.Message
-	bytes int
-}
-
-func (f *forwarded) add(m *pb.Message, c *Config) {
-	n := messageBytes(m)
-	if len(f.msgs) >= c.MaxReceivedMessages || f.bytes > 0 && f.bytes+n > c.MaxReceivedBytes {
-		if c.Hooks.Dropped != nil {
-			c.Hooks.Dropped(pb.MsgProp)
-		}
-		return
-	}
-	f.msgs, f.bytes = append(f.msgs, m), f.bytes+n
-}
-
-// takeForwarded proposes what other members forwarded.
+// takeForwarded proposes what other members forwarded. Proposals wait until there is a leader and space in the log.
 func (r *Replica) takeForwarded() {
 	r.retryPostponed()
-	if r.state.Leader == 0 || len(r.forwarded.msgs) == 0 || r.transfersFirst(r.forwardedRemoval()) {
+	if r.state.Leader == 0 || len(r.forwarded) == 0 || r.transfersFirst(r.forwardedRemoval()) {
 		return
 	}
-	waiting := r.forwarded.msgs
-	r.forwarded = forwarded{}
-	for i, m := range waiting {
+	var taken load
+	for _, m := range r.forwarded {
+		bytes := messageBytes(m) // raft may change the message
 		verdict := fits
 		switch {
 		case r.isBacklogFull():
@@ -197,25 +183,26 @@ func (r *Replica) takeForwarded() {
 			// proposal is kept for the next leader if a healthy voter can take over.
 			r.condition.shortSince = r.ticks - r.cfg.ElectionTicks
 			if r.condition.quorumSeverity(r.conf, disabled) != working {
-				r.dropped(m.GetType())
+				r.overflow.drop(ErrNoSpace)
+				taken.add(bytes)
 				continue
 			}
 		}
 		if verdict != fits || r.state.IsLeader && !r.logSpace.takeAll(m.Entries) {
-			for _, later := range waiting[i:] {
-				r.forwarded.add(later, &r.cfg)
-			}
-			return
+			break
 		}
+		taken.add(bytes)
 		if !r.removesLastVoter(m.Entries) {
 			r.backlog += entriesBytes(m.Entries)
 			r.proposeForwarded(m)
 		}
 	}
-	clear(waiting)
-	if len(r.forwarded.msgs) == 0 {
-		r.forwarded.msgs = waiting[:0]
+	if taken.messages == 0 {
+		return
 	}
+	r.forwarded = slices.Delete(r.forwarded, 0, taken.messages)
+	r.inbox.releaseForwarded(taken)
+	r.overflow.signal()
 }
 
 // removesLastVoter reports whether entries proposed to this leader would remove the last voter: raft

@@ -111,7 +111,7 @@ func TestReceiveIsBounded(t *testing.T) {
 		n.settle(t)
 	}
 	held := make(chan int, 1)
-	n.Do(func(*raft.RawNode) { held <- len(n.forwarded.msgs) })
+	n.Do(func(*raft.RawNode) { held <- len(n.forwarded) })
 	if got := await(t, held, "the held ones"); got > 10 {
 		t.Errorf("%d forwarded messages are held, want at most 10", got)
 	}
@@ -120,9 +120,8 @@ func TestReceiveIsBounded(t *testing.T) {
 	}
 	huge := message(pb.MsgProp, 2, 0)
 	huge.Entries = []*pb.Entry{{Data: make([]byte, 100000)}}
-	n.settle(t)
-	if !n.Receive(huge) {
-		t.Error("one that is larger than the bound never comes through")
+	if empty := newNode(t, 1, nil, func(c *Config) { c.MaxReceivedBytes = 5000 }); !empty.Receive(huge) {
+		t.Error("Receive of a first proposal that is larger than the limit = false, want true")
 	}
 	n.Stop()
 	if n.Receive(small) {

@@ -20,14 +20,15 @@ import (
 // Replica runs raft for this member. All methods may be called from any goroutine.
 type Replica struct {
 	// Set once.
-	cfg     Config
-	log     *zap.Logger
-	storage *storage
-	inbox   *inbox
-	logq    *queue
-	applyq  *queue
-	stop    chan struct{}
-	wg      sync.WaitGroup
+	cfg      Config
+	log      *zap.Logger
+	storage  *storage
+	inbox    *inbox
+	logq     *queue
+	applyq   *queue
+	overflow *overflow
+	stop     chan struct{}
+	wg       sync.WaitGroup
 
 	// Guarded by raftMu, the raft lock.
 	raftMu        lockorder.Mutex[lockorder.Raft]
@@ -38,7 +39,7 @@ type Replica struct {
 	logSpace      logSpace      // what this pass may still add to the log
 	space         machineSpace  // what this pass may still add to the machine
 	proposing     proposing     // reusable buffers for propose
-	forwarded     forwarded     // other members' proposals that wait for a leader or for space
+	forwarded     []*pb.Message // other members' proposals that wait for a leader or for space
 	state         State
 	conf          *pb.ConfState // raft's configuration
 	restored      int           // number of snapshots that raft has accepted
@@ -110,6 +111,7 @@ func New(cfg Config) (_ *Replica, err error) {
 		logq: newQueue(), applyq: newQueue(), stop: make(chan struct{}),
 	}
 	r.condition.cfg = &r.cfg
+	r.overflow = newOverflow(&r.cfg, r.inbox, r.stop)
 	r.rn, err = raft.NewRawNode(&raft.Config{
 		ID:                       uint64(cfg.ID),
 		ElectionTick:             cfg.ElectionTicks,
@@ -161,11 +163,14 @@ func New(cfg Config) (_ *Replica, err error) {
 	return r, nil
 }
 
-// Start starts the three goroutines.
+// Start starts the goroutines.
 func (r *Replica) Start() {
 	r.spawn("loop", r.loop)
 	r.spawn("log", r.logLoop)
 	r.spawn("apply", r.applyLoop)
+	if r.cfg.Spool != nil {
+		r.spawn("spool", r.overflow.run)
+	}
 }
 
 func (r *Replica) spawn(name string, f func()) {

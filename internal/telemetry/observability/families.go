@@ -31,8 +31,10 @@ type ServerMetrics struct {
 	healthchecks                                  *prometheus.CounterVec
 
 	// The remaining metrics do not exist in etcd.
-	problems        map[string]prometheus.Gauge
-	certificateEnds *prometheus.GaugeVec // expiry in Unix seconds, labeled by endpoint
+	ForwardedSpooled prometheus.Counter
+	ForwardedDropped prometheus.Counter
+	problems         map[string]prometheus.Gauge
+	certificateEnds  *prometheus.GaugeVec // expiry in Unix seconds, labeled by endpoint
 }
 
 func newServerMetrics(f families) ServerMetrics {
@@ -133,6 +135,10 @@ func newServerMetrics(f families) ServerMetrics {
 		healthcheck:  f.gauges("etcd_server_healthcheck", "1 if the last health check succeeded, else 0.", "type", "name"),
 		healthchecks: f.counters("etcd_server_healthchecks_total", "Health checks by result.", "type", "name", "status"),
 
+		ForwardedSpooled: f.counter("keelson_server_forwarded_spooled_total",
+			"Messages with other members' writes that waited on disk because they did not fit into memory."),
+		ForwardedDropped: f.counter("keelson_server_forwarded_dropped_total",
+			"Messages with other members' writes that were dropped because of a limit."),
 		problems: map[string]prometheus.Gauge{
 			"disk_full": f.gauge("keelson_server_disk_full", "1 while writes are rejected because the disk is full, else 0."),
 			"not_following": f.gauge("keelson_server_not_following",
