@@ -6,6 +6,8 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"io"
+	"log"
 	"net"
 	"net/http"
 	"slices"
@@ -22,7 +24,7 @@ func (c *testCase) startBucket() (url string) {
 	c.must(memory.CreateBucket("backups"))
 	listener, err := net.Listen("tcp", nodeIP+":0")
 	c.must(err)
-	server := &http.Server{Handler: gofakes3.New(memory).Server()}
+	server := &http.Server{Handler: gofakes3.New(memory).Server(), ErrorLog: log.New(io.Discard, "", 0)}
 	go server.Serve(listener)
 	c.t.Cleanup(func() { server.Close() })
 	c.request(http.MethodPost, c.path("secrets"), `{"metadata": {"name": "bucket"},

@@ -19,7 +19,7 @@ const keelsonImage = "keelson/etcd:" + config.Version + "-" + config.KeelsonVers
 // TestHarness checks that the faults take effect and that the writer notices lost writes, because other tests would
 // otherwise pass for the wrong reason. Its cluster has a fixed list of members, and does not heal itself.
 func TestHarness(t *testing.T) {
-	c := newCase(t)
+	c := newLongCase(t)
 	c.helm("install", "parent", parentChart, "--set=image="+keelsonImage, "--set-json",
 		fmt.Sprintf(`extraArgs=["--backup-url=%s", "--backup-plaintext", "--backup-log-interval=1s"]`, c.startBucket()))
 	before := c.awaitCluster(3)
