@@ -9,7 +9,7 @@ MINUTES ?= 30
 N       ?= 20
 ALLOW   ?= 0
 
-.PHONY: help compat-long cluster-long cluster-control migration-long crash mutants conformance noisy-neighbor \
+.PHONY: help compat-long cluster-long cluster-control migration-long autopilot-long crash mutants conformance noisy-neighbor \
 	pods-long console-pages console-bench screenshots etcdref old-etcds
 
 help:
@@ -27,6 +27,10 @@ cluster-control: etcdref ## Inject the same faults into etcd, as a control exper
 migration-long: etcdref old-etcds ## Repeat random migrations from etcd 3.5, 3.6 and 3.7 and back [MINUTES=30]
 	KEELSON_ETCD_BIN=$(BIN)/etcdref KEELSON_ETCD35_BIN=$(BIN)/etcd35 KEELSON_ETCD36_BIN=$(BIN)/etcd36 \
 	  KEELSON_CLUSTER_MINUTES=$(MINUTES) go test -count=1 -timeout 0 -run TestMigration -v ./cluster
+
+autopilot-long: etcdref old-etcds ## Run every test of --peers with real processes, and time a rejoin with 1 GB
+	KEELSON_ETCD_BIN=$(BIN)/etcdref KEELSON_ETCD35_BIN=$(BIN)/etcd35 KEELSON_ETCD36_BIN=$(BIN)/etcd36 \
+	  go test -count=1 -timeout 40m -run TestAutopilot -bench AutopilotRejoin -benchtime 1x -v ./cluster -autopilot.long
 
 crash: ## Kill a member under load N times [N=20]
 	KEELSON_CRASH_ROUNDS=$(N) go test -timeout 30m -run TestCrash -v ./e2e

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [sim TIME=1h, fuzz TIME=2m, vulncheck, cross]
+        target: [sim TIME=1h, fuzz TIME=2m, vulncheck, cross, -C test autopilot-long]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6

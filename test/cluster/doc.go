@@ -53,12 +53,19 @@
 // members, while it restarts and kills members of both kinds and transfers the leadership.
 // `make test-all SUITE=migration` builds the three etcd releases and runs it.
 //
+// # Autopilot
+//
+// TestAutopilot runs members with --peers through lost disks, partitions, new addresses, restores and
+// migrations. Its scenarios are scripts rather than random histories. They use loopback ports, except for
+// those that need namespaces, which are skipped without root. The flag -autopilot.long adds the slower
+// scenarios and TestAutopilotKubernetes. `make -C test autopilot-long` also runs BenchmarkAutopilotRejoin.
+//
 // # Variables
 //
 //	KEELSON_CLUSTER_BIN=PATH     the server, which must accept --config-file, such as
 //	                             test/compat/etcdref to test etcd in the same way;
 //	                             default: Keelson, built from this tree
-//	KEELSON_ETCD_BIN=PATH        etcd 3.7 for TestMixed and TestMigration
+//	KEELSON_ETCD_BIN=PATH        etcd 3.7 for TestMixed, TestMigration and TestAutopilot
 //	KEELSON_ETCD35_BIN=PATH      etcd 3.5 for TestMigration
 //	KEELSON_ETCD36_BIN=PATH      etcd 3.6 for TestMigration
 //	KEELSON_CLUSTER_MINUTES=N    repeat long histories for N minutes
