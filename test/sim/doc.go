@@ -90,12 +90,40 @@
 //	backupmodelcheck_test.go  What a restore may return, and when it must succeed.
 //	backupmodelstore_test.go  The faulty store, and tampering.
 //
+// # Autopilot
+//
+// The tests of autopilot run a fleet: machines that get nothing but --peers, and on which clusters are created, lost and
+// recovered. A writer on each machine records which cluster has acknowledged each write.
+//
+//	fleet_test.go             The machines.
+//	fleetfaults_test.go       Lost and returning disks, damage, partitions, and changes of addresses and lists.
+//	fleetchecks_test.go       The invariants, which every test below checks.
+//	fleetoperator_test.go     An operator who sends commands and follows the peers' advice literally.
+//	autopilot_test.go         One scenario for each rule.
+//	autopilotcuts_test.go     Power cuts at each disk operation of a bootstrap, join, departure, recovery or restore.
+//	autopilothistory_test.go  Random histories.
+//
+// The invariants are that:
+//
+//   - two clusters never acknowledge writes in turn, unless volumes return in between;
+//   - a cluster serves clients and makes backups only after every peer has been a voter, and keeps size - 1 voters;
+//   - no cluster is created without a permit or a command, or while a peer is unreachable;
+//   - no empty cluster is created while a mounted disk or the bucket has data;
+//   - a recovery is announced, keeps the writes of the best disk, and is not automatic while the bucket changes;
+//   - no member ID is used by two disks, and the files of an earlier cluster are never deleted;
+//   - when the faults end, the cluster becomes whole, if necessary with the help of the advice.
+//
+// The histories stay within the assumptions of ADR 12. No volume returns after the list has changed, a cluster that is
+// created during such a change need not be the only one, and disks are rolled back only while nothing else fails.
+//
 // # Commands
 //
 //	go test ./test/sim    run a few short histories
 //	make sim TIME=10m     run as many histories as possible in ten minutes
 //	make sim SEED=7       replay one history exactly (a failing test prints this command)
 //	go test ./test/sim -run TestBackupModel -sim.runs 50    run the model of backups with more seeds
+//	make sim TIME=10m ARGS='-run ^TestAutopilot$$'          run histories of autopilot; SEED replays one
+//	go test ./test/sim -run AutopilotPowerCuts -sim.cuts 1  cut the power at every operation of autopilot
 //
 // The flags are defined in sim_test.go. TestPlantedFaultsAreFound injects bugs to verify that the
 // checks find them.

@@ -1,0 +1,535 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"keelson/internal/base"
+	"keelson/internal/ops/autopilot/control"
+	"keelson/internal/storage/datadir"
+)
+
+// These tests have one scenario for each rule of autopilot. The fleet's invariants are checked throughout.
+
+// decisionTime is longer than autopilot needs for any decision that does not wait for --recover-after.
+const decisionTime = 25 * time.Second
+
+type fleetScenario struct {
+	name  string
+	flags fleetFlags
+	run   func(f *fleet, m []*machine)
+}
+
+func runFleetScenarios(t *testing.T, scenarios []fleetScenario) {
+	skipIfShort(t)
+	for _, s := range scenarios {
+		t.Run(s.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFleet(t, 1, s.flags)
+				defer f.end()
+				s.run(f, f.all())
+			})
+		})
+	}
+}
+
+// await fails the test unless a condition becomes true.
+func (f *fleet) await(what string, condition func() bool) {
+	f.t.Helper()
+	if !f.c.must(what, condition) {
+		f.t.FailNow()
+	}
+}
+
+// accepts repeats a command for as long as it is too early, and fails the test if it is not accepted.
+func (f *fleet) accepts(command func() *control.Error) {
+	f.t.Helper()
+	if err := f.insist(command); err != nil {
+		f.t.Fatalf("the command failed with %s: %v; want it to be accepted", err.Kind, err)
+	}
+}
+
+// rejects fails the test unless a command is rejected for the given reason.
+func (f *fleet) rejects(command func() *control.Error, reason string) {
+	f.t.Helper()
+	if err := f.insist(command); err == nil || !strings.Contains(err.Message, reason) {
+		f.t.Fatalf("the command returned %v, want an error containing %q", err, reason)
+	}
+}
+
+func (f *fleet) insist(command func() *control.Error) *control.Error {
+	f.wait(3 * time.Second) // A member believes in its leader for a moment after the quorum is lost.
+	err := command()
+	for end := f.now() + decisionTime; err != nil && err.Kind == control.NotYet && f.now() < end; err = command() {
+		f.wait(time.Second)
+	}
+	return err
+}
+
+func (m *machine) initEmpty() *control.Error  { return m.initCluster("") }
+func (m *machine) initLatest() *control.Error { return m.initCluster("latest") }
+
+// create starts the machines, and creates a cluster with some data.
+func (f *fleet) create() {
+	f.t.Helper()
+	f.powerOn(f.listed...)
+	f.accepts(f.listed[0].initEmpty)
+	f.heals()
+	f.wait(3 * writePause)
+}
+
+// heals fails the test unless the fleet becomes whole without the operator.
+func (f *fleet) heals() {
+	f.t.Helper()
+	if !f.becomesWhole(3*time.Minute + f.recoverAfter) {
+		f.t.Fatalf("the cluster has not become whole: %s\n%s", f.listed[0].status().Summary, strings.Join(f.reasons(), "\n"))
+	}
+}
+
+// healsWithoutLoss also checks that no acknowledged write of any cluster is missing.
+func (f *fleet) healsWithoutLoss() {
+	f.t.Helper()
+	f.heals()
+	if lost := f.lostWrites(f.listed[0].member()); len(lost) > 0 {
+		f.t.Errorf("%d acknowledged writes are lost, want none; the first is %+v", len(lost), lost[0])
+	}
+}
+
+// waits lets time pass, and checks that no cluster is created and that the machine then gives the expected reason.
+func (f *fleet) waits(d time.Duration, m *machine, reason string) {
+	f.t.Helper()
+	before := f.countClusters()
+	f.wait(d)
+	if created := f.countClusters() - before; created > 0 {
+		f.t.Fatalf("%d clusters were created, want the peers to wait because %s", created, reason)
+	}
+	if got := m.self().Reason; !strings.Contains(got, reason) {
+		f.t.Fatalf("%s gives the reason %q, want one containing %q", m.name, got, reason)
+	}
+}
+
+func (f *fleet) countClusters() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.clusters)
+}
+
+// stopWriting stops the writers, and waits until all members and the backups have every write.
+func (f *fleet) stopWriting() {
+	f.t.Helper()
+	f.paused.Store(true)
+	f.wait(callTimeout)
+	if f.bucket == nil {
+		return
+	}
+	l := f.listed[0].member()
+	f.await("the backup of all writes", func() bool {
+		f.wait(time.Second)
+		g := f.catalog().Find(l.Server.Generation.Current().ID)
+		if g == nil {
+			return false
+		}
+		last, ok := g.LastChain()
+		return ok && last.End.Revision >= l.Server.Header().Revision && g.Heartbeat != nil
+	})
+}
+
+// replaceDisks gives the machines empty disks, and starts them.
+func (f *fleet) replaceDisks(machines ...*machine) {
+	f.wipe(machines...)
+	f.powerOn(machines...)
+}
+
+// hide starts the machines without their volumes.
+func (f *fleet) hide(machines ...*machine) {
+	f.unmount(machines...)
+	f.powerOn(machines...)
+}
+
+// reveal starts the machines with the volumes that were hidden.
+func (f *fleet) reveal(machines ...*machine) {
+	f.remount(machines...)
+	f.powerOn(machines...)
+}
+
+func (f *fleet) memberIDs() (ids []base.MemberID) {
+	for _, m := range f.listed {
+		ids = append(ids, m.member().ID())
+	}
+	return ids
+}
+
+func (f *fleet) keepsMembers(want []base.MemberID) {
+	f.t.Helper()
+	f.healsWithoutLoss()
+	if got := f.memberIDs(); !slices.Equal(got, want) {
+		f.t.Errorf("the members are %v, want them to stay %v", got, want)
+	}
+}
+
+// countMembers returns the numbers of voters and learners that the machine's member knows.
+func (m *machine) countMembers() (voters, learners int) {
+	l := m.member()
+	if l == nil {
+		return 0, 0
+	}
+	voters = len(l.Server.Machine().Members.Voters())
+	return voters, len(l.Server.Machine().Members.All()) - voters
+}
+
+func (f *fleet) awaitVoters(m *machine, want int) {
+	f.t.Helper()
+	f.await(fmt.Sprintf("%s to know %d voters", m.name, want), func() bool {
+		voters, _ := m.countMembers()
+		return voters == want
+	})
+}
+
+// hasSetAside checks that the machine keeps one directory of earlier files, with the given prefix.
+func (f *fleet) hasSetAside(m *machine, prefix string) {
+	f.t.Helper()
+	if kept := m.self().Kept; len(kept) != 1 || !strings.Contains(kept[0], prefix) {
+		f.t.Errorf("%s keeps %v, want one directory named %s*", m.name, kept, prefix)
+	}
+}
+
+func (f *fleet) beganWith(want base.GenerationReason) {
+	f.t.Helper()
+	if got := f.listed[0].status().Generation.Reason; got != want {
+		f.t.Errorf("the status gives %q as the origin of the cluster, want %q", got, want)
+	}
+}
+
+// remove removes a machine's member, as `etcdctl member remove` does.
+func (f *fleet) remove(m, via *machine) {
+	f.t.Helper()
+	request := &pb.MemberRemoveRequest{ID: uint64(m.member().ID())}
+	f.await("the removal of "+m.name, func() bool {
+		ctx, cancel := context.WithTimeout(f.life, callTimeout)
+		defer cancel()
+		_, _ = via.member().Server.Cluster.MemberRemove(ctx, request) // The membership shows the result.
+		f.wait(time.Second)
+		return via.member().Server.Machine().Members.IsRemoved(base.MemberID(request.ID))
+	})
+}
+
+// TestAutopilotLessons repeats the incidents that other systems have had.
+func TestAutopilotLessons(t *testing.T) {
+	runFleetScenarios(t, []fleetScenario{
+		{"silence proves nothing", fleetFlags{size: 3, permit: true}, func(f *fleet, m []*machine) {
+			f.create()
+			f.partition(m[2])
+			f.replaceDisks(m[0], m[1])
+			f.waits(decisionTime, m[0], "does not respond. It may have the data")
+			f.rejects(m[0].initEmpty, "It may have the data")
+		}},
+		{"one disk forbids an empty start", fleetFlags{size: 3, permit: true}, func(f *fleet, m []*machine) {
+			f.create()
+			f.replaceDisks(m[0], m[1])
+			f.waits(decisionTime, m[0], "etcdctl cluster recover")
+			f.rejects(m[0].initEmpty, "has the data of cluster")
+		}},
+		{"stopping changes no members", fleetFlags{size: 3, permit: true}, func(f *fleet, m []*machine) {
+			f.create()
+			ids := f.memberIDs()
+			f.shutDown(m[0])
+			f.wait(decisionTime)
+			f.shutDown(m...)
+			f.powerOn(m...)
+			f.keepsMembers(ids)
+		}},
+		{"an empty start needs a permit", fleetFlags{size: 3, backups: true}, func(f *fleet, m []*machine) {
+			f.powerOn(m...)
+			f.waits(decisionTime, m[0], "there is no backup. For a new cluster, run: etcdctl cluster init")
+		}},
+		{"remove, then promote", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			f.replaceDisks(m[2])
+			f.awaitVoters(m[0], 2)
+			f.healsWithoutLoss()
+		}},
+		{"never below size-1", fleetFlags{size: 5}, func(f *fleet, m []*machine) {
+			f.create()
+			f.wipe(m[3], m[4])
+			f.fillDisk(m[3])
+			f.fillDisk(m[4])
+			f.powerOn(m...)
+			f.wait(decisionTime)
+			f.awaitVoters(m[0], 4)
+			f.calm()
+			f.healsWithoutLoss()
+		}},
+		{"all addresses change", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			ids := f.memberIDs()
+			f.move(m...)
+			f.calm()
+			f.keepsMembers(ids)
+		}},
+		{"addresses are swapped", fleetFlags{size: 3, fixedURLs: true}, func(f *fleet, m []*machine) {
+			f.create()
+			ids := f.memberIDs()
+			f.rotateAddresses(m...)
+			f.calm()
+			f.keepsMembers(ids)
+		}},
+	})
+}
+
+// TestAutopilotCommands covers the decisions of a person.
+func TestAutopilotCommands(t *testing.T) {
+	runFleetScenarios(t, []fleetScenario{
+		{"init at all peers", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.powerOn(m...)
+			f.wait(2 * time.Second)
+			for _, each := range m {
+				f.c.ending.Go(func() { _ = each.initEmpty() }) // Some may be too late.
+			}
+			f.heals()
+			if n := f.countClusters(); n != 1 {
+				f.t.Errorf("%d clusters were created, want 1", n)
+			}
+			f.rejects(m[1].initEmpty, "has a leader")
+		}},
+		{"init from a backup", fleetFlags{size: 3, backups: true, backupKey: true}, func(f *fleet, m []*machine) {
+			f.create()
+			f.stopWriting()
+			f.replaceDisks(m...)
+			f.rejects(m[1].initEmpty, "holds backups")
+			f.accepts(m[1].initLatest)
+			f.healsWithoutLoss()
+			f.beganWith(base.ReasonBackupRestore)
+		}},
+		{"init from a snapshot", fleetFlags{size: 3, encrypted: true}, func(f *fleet, m []*machine) {
+			f.create()
+			f.stopWriting()
+			file := f.snapshot()
+			f.replaceDisks(m...)
+			f.accepts(func() *control.Error { return m[2].initFromSnapshot(file) })
+			f.healsWithoutLoss()
+			f.beganWith(base.ReasonSnapshotRestore)
+		}},
+		{"recover from the newest disk", fleetFlags{size: 5}, func(f *fleet, m []*machine) {
+			f.create()
+			f.powerOff(m[0])
+			f.wait(5 * time.Second)
+			f.stopWriting()
+			f.wipe(m[1:4]...)
+			f.calm()
+			f.accepts(m[1].recoverCluster)
+			f.healsWithoutLoss()
+			f.beganWith(base.ReasonRecover)
+			f.hasSetAside(m[0], datadir.AsidePrefix)
+			f.hasSetAside(m[4], datadir.AsidePrefix)
+		}},
+	})
+}
+
+func (f *fleet) snapshot() (file []byte) {
+	maintenance := f.listed[0].member().Server.Maintenance
+	must(f.t, maintenance.Snapshot(f.life, &pb.SnapshotRequest{}, func(r *pb.SnapshotResponse) error {
+		file = append(file, r.Blob...)
+		return nil
+	}))
+	return file
+}
+
+// TestAutopilotMemberWithData covers what a member can find out about its own files.
+func TestAutopilotMemberWithData(t *testing.T) {
+	runFleetScenarios(t, []fleetScenario{
+		{"removed twice", fleetFlags{size: 3, walDir: true}, func(f *fleet, m []*machine) {
+			f.create()
+			for range 2 {
+				f.remove(m[2], m[0])
+				f.healsWithoutLoss()
+				f.hasSetAside(m[2], datadir.AsidePrefix)
+			}
+		}},
+		{"removed and not listed", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			f.relist([]*machine{m[1], m[2], f.addMachine()})
+			f.calm()
+			f.await("the removal of m0", func() bool { return m[0].member() == nil })
+			f.wait(decisionTime)
+			if len(m[0].keptClusters(m[0].disk)) > 0 || m[0].member() != nil {
+				f.t.Error("the removed member has given up its files, want it to wait")
+			}
+			f.healsWithoutLoss()
+		}},
+		{"rolled back", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			copied := m[2].copyVolume()
+			f.wait(5 * time.Second)
+			m[2].mount(copied)
+			f.powerOn(m[2])
+			f.wait(5 * time.Second)
+			f.healsWithoutLoss()
+			f.hasSetAside(m[2], datadir.AsidePrefix)
+		}},
+		{"damaged raft log", fleetFlags{size: 3, encrypted: true}, func(f *fleet, m []*machine) {
+			f.create()
+			f.damageLog(m[2])
+			f.powerOn(m[2])
+			f.healsWithoutLoss()
+			f.hasSetAside(m[2], datadir.ReplacedPrefix)
+		}},
+		{"its cluster has a successor", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			f.stopWriting()
+			f.hide(m[1], m[2])
+			f.accepts(m[0].recoverCluster)
+			f.heals()
+			f.reveal(m[2])
+			f.healsWithoutLoss()
+			f.hasSetAside(m[2], datadir.AsidePrefix)
+		}},
+		{"another cluster", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			f.hide(m...)
+			f.create()
+			f.reveal(m[2])
+			f.waits(decisionTime, m[2], "Nothing was changed")
+			f.wipe(m[1])
+			f.powerOn(m[1])
+			f.waits(decisionTime, m[1], "Where the data is not wanted")
+			f.rejects(m[1].recoverCluster, "Where the data is not wanted")
+		}},
+		{"its ID at two addresses", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			f.stopWriting()
+			m[2].mount(m[1].copyVolume())
+			f.powerOn(m[2])
+			f.wait(decisionTime)
+			if reasons := strings.Join(f.reasons(), "\n"); !strings.Contains(reasons, "a data directory was copied") {
+				f.t.Errorf("the peers give the reasons %q, want one to name the copy", reasons)
+			}
+			f.awaitVoters(m[0], 3)
+		}},
+	})
+}
+
+// TestAutopilotWithoutLeader covers the decisions that the flags permit.
+func TestAutopilotWithoutLeader(t *testing.T) {
+	automatic := fleetFlags{size: 3, permit: true, recoverAfter: shortRecoverAfter}
+	backedUp := automatic
+	backedUp.backups, backedUp.backupKey, backedUp.identity = true, true, true
+	const tooLong = shortRecoverAfter + decisionTime
+	runFleetScenarios(t, []fleetScenario{
+		{"all empty", backedUp, func(f *fleet, m []*machine) {
+			f.bucket.set(true)
+			f.powerOn(m...)
+			f.waits(decisionTime, m[0], "may hold backups and cannot be read")
+			f.calm()
+			f.heals()
+			f.beganWith(base.ReasonBootstrap)
+		}},
+		{"all empty with backups", backedUp, func(f *fleet, m []*machine) {
+			f.create()
+			f.stopWriting()
+			f.replaceDisks(m...)
+			f.healsWithoutLoss()
+			f.beganWith(base.ReasonBackupRestore)
+		}},
+		{"a minority has data", automatic, func(f *fleet, m []*machine) {
+			f.create()
+			f.stopWriting()
+			f.wipe(m[0], m[1])
+			f.powerOn(m[0])
+			f.waits(tooLong, m[2], "It may have the data")
+			f.powerOn(m[1])
+			f.healsWithoutLoss()
+			f.beganWith(base.ReasonRecover)
+		}},
+		{"the backups are newer", backedUp, func(f *fleet, m []*machine) {
+			f.create()
+			f.powerOff(m[2])
+			f.wait(5 * time.Second)
+			f.stopWriting()
+			f.wipe(m[0], m[1])
+			f.calm()
+			f.healsWithoutLoss()
+			f.beganWith(base.ReasonBackupRestore)
+		}},
+		{"more voters than peers", automatic, func(f *fleet, m []*machine) {
+			f.create()
+			f.partition(m[0])
+			f.relist(m[:1])
+			f.tell(m[0])
+			f.waits(tooLong, m[0], "is not in --peers, so it may still have its data")
+		}},
+		{"the cluster runs elsewhere", fleetFlags{size: 1, backups: true, recoverAfter: shortRecoverAfter},
+			func(f *fleet, _ []*machine) {
+				f.create()
+				f.stopWriting()
+				twin := f.addMachine()
+				f.relist([]*machine{twin})
+				f.tell(twin)
+				f.powerOn(twin)
+				f.waits(2*tooLong, twin, "the cluster may be running elsewhere")
+				f.accepts(twin.initLatest)
+				f.waits(tooLong, twin, "the cluster may be running elsewhere")
+				if got := twin.self().Failure; !strings.Contains(got, "a running cluster still writes") {
+					f.t.Errorf("the restore has ended with %q, want it to name the running cluster", got)
+				}
+			}},
+	})
+}
+
+// TestAutopilotHiddenCluster creates a second cluster while the volumes of the first are not mounted. They return on a
+// majority of the machines, across a partition and before the new cluster has all peers.
+func TestAutopilotHiddenCluster(t *testing.T) {
+	returnAt := func(voters int) func(*fleet, []*machine) {
+		return func(f *fleet, m []*machine) {
+			f.create()
+			f.unmount(m...)
+			for _, slow := range m[voters:] {
+				f.fillDisk(slow)
+			}
+			f.powerOn(m...)
+			f.accepts(m[0].initEmpty)
+			f.awaitVoters(m[0], voters)
+			f.wait(3 * time.Second)
+			majority := m[len(m)/2:]
+			f.partition(majority...)
+			f.reveal(majority...)
+			f.wait(10 * time.Second)
+			f.calm()
+			f.healsWithoutLoss()
+		}
+	}
+	runFleetScenarios(t, []fleetScenario{
+		{"one of three", fleetFlags{size: 3}, returnAt(1)},
+		{"three of five", fleetFlags{size: 5}, returnAt(3)},
+		{"no backups while closed", fleetFlags{size: 3, backups: true}, func(f *fleet, m []*machine) {
+			f.fillDisk(m[2])
+			f.powerOn(m...)
+			f.accepts(m[0].initEmpty)
+			f.awaitVoters(m[0], 2)
+			f.waits(decisionTime, m[0], "opens once every peer is a voter")
+		}},
+	})
+}
+
+// TestAutopilotResize grows a cluster and shrinks it again. The lists reach the machines at different times.
+func TestAutopilotResize(t *testing.T) {
+	runFleetScenarios(t, []fleetScenario{{"1, 3 and 1", fleetFlags{size: 1, permit: true}, func(f *fleet, m []*machine) {
+		f.create()
+		m = append(m, f.addMachine(), f.addMachine())
+		for _, list := range [][]*machine{m, m[2:]} {
+			f.relist(list)
+			for _, each := range slices.Backward(m) {
+				f.tell(each)
+				f.powerOn(each)
+				f.wait(5 * time.Second)
+			}
+			f.healsWithoutLoss()
+		}
+	}}})
+}
