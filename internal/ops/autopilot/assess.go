@@ -123,7 +123,8 @@ func (s *survey) checkAllRespond() *control.Error {
 			return notYet("there is no leader, and %s cannot reach itself at that address", address(r.url))
 		}
 	}
-	if s.self.Address == "" {
+	// Its own address is not enough, because a peer keeps that for a while after it has begun to lead to another one.
+	if !slices.ContainsFunc(s.listed(), func(r response) bool { return r.status.Run == s.self.Run }) {
 		return rejected(notListed)
 	}
 	return nil
@@ -169,7 +170,7 @@ func (s *survey) runningVoters(holders []*status) (running, voters int) {
 func planRecovery(survivors []*status, backups *backupView, now time.Time) (*lostquorum.Plan, *control.Error) {
 	var reports []lostquorum.Report
 	for _, st := range survivors {
-		if st.Report == nil {
+		if st.Report == nil || st.Report.Member != st.Member.String() {
 			return nil, notYet("the cluster has lost its quorum, and %s is examining its data", st.title())
 		}
 		reports = append(reports, *st.Report)
