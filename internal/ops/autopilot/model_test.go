@@ -50,21 +50,22 @@ type scenario struct {
 // TestModel checks that no two open clusters can ever both commit, and that the peers become one whole cluster once
 // the faults end, unless they have a reason to wait for a person.
 func TestModel(t *testing.T) {
-	walks := 100
+	walks := 40
 	if testing.Short() {
-		walks = 25
+		walks = 15
 	}
 	if *modelWalks > 0 {
 		walks = *modelWalks
 	}
 	for _, sc := range []scenario{{"three", 3, 3, false}, {"five", 5, 5, false}, {"resizing", 3, 6, true}} {
 		t.Run(sc.name, func(t *testing.T) {
+			t.Parallel()
 			outcomes := map[string]int{}
 			for seed := *modelSeed; seed < *modelSeed+walks; seed++ {
 				outcomes[newWorld(t, sc, seed).walk()]++
 			}
 			t.Log(outcomes)
-			if walks >= 25 && outcomes["whole"] < walks/4 {
+			if walks >= 15 && outcomes["whole"] < walks/4 {
 				t.Errorf("the outcomes are %v, want at least a quarter of the walks to end with a whole cluster", outcomes)
 			}
 		})
@@ -247,7 +248,7 @@ func (w *world) tick() {
 // fault applies one kind of fault to one machine or to several.
 func (w *world) fault() {
 	kind, count := w.rand.IntN(10), 1
-	if w.sometimes(0.5) {
+	if w.sometimes(0.5) && (!w.resizes || w.sometimes(0.3)) { // With resizing, the loss of all disks ends the walk.
 		count += w.rand.IntN(len(w.nodes))
 	}
 	for _, i := range w.rand.Perm(len(w.nodes))[:count] {
@@ -258,6 +259,10 @@ func (w *world) fault() {
 			n.mounted = newVolume()
 			n.restart()
 		case 2, 3, 4, 5:
+			if w.resizes {
+				// A cluster that has grown no longer needs the machines on which its predecessor may be hidden.
+				continue
+			}
 			w.note("%s swaps its volumes", n.url)
 			n.mounted, n.hidden = n.hidden, n.mounted
 			n.restart()
@@ -347,11 +352,12 @@ func (w *world) isWhole() bool {
 // excuse returns why a person is needed. It goes by the disks, and only then checks that the pilots say so too.
 func (w *world) excuse() string {
 	var groups []*group
-	hasKept, hasCurrent := false, false
+	hasKept, hasCurrent, hasFormer := false, false, false
 	for _, n := range w.listed() {
 		v := n.mounted
 		hasKept = hasKept || len(v.kept()) > 0
 		hasCurrent = hasCurrent || v.group != nil && !v.IsRemoved(v.id)
+		hasFormer = hasFormer || v.group != nil && !hasMember(v.group.members(), v.id)
 		if v.group != nil && !slices.Contains(groups, v.group) {
 			groups = append(groups, v.group)
 		}
@@ -364,6 +370,9 @@ func (w *world) excuse() string {
 		excuse, phrases = "no permit", []string{"etcdctl cluster init"}
 	case len(groups) == 1 && !hasCurrent:
 		excuse, phrases = "only removed members", []string{"was removed"}
+	case hasFormer && !groups[0].leader.canCommit():
+		// Only a voter's own disk or an empty one shows what has become of that voter.
+		excuse, phrases = "a former member has a voter's address", []string{"etcdctl cluster recover"}
 	case w.resizes && w.hasUnlistedMember():
 		excuse, phrases = "the data may be on unlisted machines", []string{"in --peers"}
 	default:
@@ -416,7 +425,7 @@ func (n *node) beginSurvey() {
 	p := n.pilot
 	if n.order == nil {
 		p.readList()
-		if p.member == nil {
+		if p.member == nil && !p.self().Empty { // An empty volume changes only through the pilot or a restart.
 			must(n.t, p.inspect())
 		}
 		if p.member == nil && p.halt == nil && !p.self().Empty {

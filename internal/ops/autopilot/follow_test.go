@@ -1,0 +1,122 @@
+package autopilot
+
+import (
+	"testing"
+
+	"keelson/internal/state/membership"
+)
+
+func startsAt(revision int64) func(*status) {
+	return func(st *status) { st.FirstRevision = revision }
+}
+
+func successor(st *status)    { st.Lineage.Parent = 1 }
+func askerRemoved(st *status) { st.AskerRemoved = true }
+
+func TestChooseCluster(t *testing.T) {
+	for _, c := range []struct {
+		name, picture string
+		edit          edit
+		want          string
+	}{
+		{"no leader", "edd", nil, "none"},
+		{"a stopped member's leader", "ef.", on("b", stopped), "none"},
+		{"the leader speaks for its cluster", "efL", nil, "join c"},
+		{"two open clusters", "eXX", nil, "different clusters"},
+		{"an open cluster comes first", "eXX", on("c", closed, startsAt(9)), "join b"},
+		{"an open cluster comes last", "eXX", on("b", closed, startsAt(9)), "join c"},
+		{"one member has seen it open", "eLfX", all(on("b", closed), on("d", closed, startsAt(9))), "join b"},
+		{"restored beats empty", "eXX", all(on("bc", closed), on("c", startsAt(9))), "join c"},
+		{"a tie", "eXX", on("bc", closed), "join b"},
+	} {
+		target, got := edited(c.picture, c.edit).chooseCluster()
+		switch {
+		case target != nil:
+			got = "join " + target.Name
+		case got == "":
+			got = "none"
+		}
+		wantText(t, c.name, got, c.want)
+	}
+}
+
+func TestInvitation(t *testing.T) {
+	added := func(st *status) { st.Members = []membership.Member{{ID: 101, IsLearner: true}} }
+	for _, c := range []struct {
+		name string
+		edit edit
+		want bool
+	}{
+		{"its address and name are a member's", nil, false},
+		{"its run ID is a member", on("b", added), true},
+		{"the cluster has no leader", on("b", added, leaderless), false},
+	} {
+		if got := edited("wLf", c.edit).invitation() != nil; got != c.want {
+			t.Errorf("%s: invited = %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestMayOpen(t *testing.T) {
+	alone := func(st *status) { st.Members = st.Members[:1] }
+	for _, c := range []struct {
+		name, picture string
+		edit          edit
+		want          bool
+	}{
+		{"every peer is a voter", "Lff", on("abc", closed), true},
+		{"a majority", "Lfn", on("ab", closed), false},
+		{"one is a learner", "Lfl", on("abc", closed), false},
+		{"a voter is not listed", "Lfn|f", on("abd", closed), false},
+		{"no list", "|L", on("a", closed), false},
+		{"a fellow has seen it open", "Lfn", on("a", closed), true},
+		{"a copy from when it was alone", "dLf", on("a", closed, alone), false},
+		{"another cluster is open", "Lfn", all(on("ab", closed), on("b", func(st *status) { st.Cluster, st.Closed = 2, false })), false},
+	} {
+		if got := edited(c.picture, c.edit).mayOpen(); got != c.want {
+			t.Errorf("%s: mayOpen = %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestReasonToLeave(t *testing.T) {
+	for _, c := range []struct {
+		name, picture string
+		edit          edit
+		halt          *Halt
+		want          string
+	}{
+		{"no leader", "dee", nil, nil, "stays"},
+		{"removed", "dLf", on("b", askerRemoved), nil, "superseded: this member was removed"},
+		{"removed and not listed", "dLf", all(on("b", askerRemoved), on("a", lost)), nil, "stays"},
+		{"removed from a cluster without a leader", "ddd", on("b", askerRemoved), nil, "stays"},
+		{"removed from another cluster", "ddX", on("c", askerRemoved), nil, "stays"},
+		{"a lost log", "dLf", nil, &Halt{Kind: LostLog}, "superseded: this member's raft log lacks"},
+		{"a lost log and no leader", "ddd", nil, &Halt{Kind: LostLog}, "stays"},
+		{"a damaged log", "dLf", nil, &Halt{Kind: DamagedLog}, "damaged: this member's raft log is damaged"},
+		{"a damaged log and no leader", "ddd", nil, &Halt{Kind: DamagedLog}, "stays"},
+		{"a log that differs", "dLf", nil, &Halt{Kind: Unusable}, "stays"},
+		{"an unrelated cluster", "deX", nil, nil, "stays"},
+		{"a successor", "deX", on("c", successor), nil, "kept: cluster d has replaced"},
+		{"a successor without a leader", "deX", on("c", successor, leaderless), nil, "stays"},
+		{"a successor that is not listed", "dee|X", on("d", successor), nil, "stays"},
+		{"a successor of a live cluster", "dLfX", on("d", successor), nil, "stays"},
+		{"it never opened", "LeX", on("a", closed), nil, "kept: this member's cluster never opened"},
+		{"a fellow has seen it open", "ddX", on("a", closed), nil, "stays"},
+		{"its files are unreadable", "deX", on("a", func(st *status) { st.Info = Info{} }), &Halt{}, "stays"},
+		{"it began later", "LeX", all(on("ac", closed), on("a", startsAt(9))), nil, "stays"},
+		{"it began earlier", "LeX", all(on("ac", closed), on("c", startsAt(9))), nil, "never opened"},
+	} {
+		got := "stays"
+		switch why := edited(c.picture, c.edit).reasonToLeave(c.halt); {
+		case why == nil:
+		case why.superseded:
+			got = "superseded: " + why.why
+		case why.damaged:
+			got = "damaged: " + why.why
+		default:
+			got = "kept: " + why.why
+		}
+		wantText(t, c.name, got, c.want)
+	}
+}
