@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"keelson/internal/base"
 	"keelson/internal/base/vfs"
 	"keelson/internal/base/vfs/memfs"
@@ -365,6 +367,36 @@ func TestOnlyBlankFilesAreDeleted(t *testing.T) {
 				t.Errorf("with a blank raft log and the file %q, the files were kept: %v, want %v", extra, kept, want)
 			}
 		})
+	}
+}
+
+func TestEntriesAreNotBlank(t *testing.T) {
+	d := disk{memfs.NewMem(), datadir.Of("/data", "")}
+	must(t, d.makeDir(d.dirs.Checkpoints))
+	w, err := wal.Create(wal.Options{FS: d.fs, Dir: d.dirs.WAL, FirstBytes: 4096}, wal.AppendMetadata(nil, 1, 2))
+	must(t, err)
+	must(t, w.Append(nil, []*raftpb.Entry{{Term: new(uint64(1)), Index: new(uint64(1))}}, true))
+	must(t, w.Close())
+	if d.isBlank() {
+		t.Error("with an entry in the raft log, isBlank = true, want false")
+	}
+}
+
+// TestLoadAfterRestore checks that a cluster that etcdutl has created is closed, unless it has run without autopilot.
+func TestLoadAfterRestore(t *testing.T) {
+	for term, wantClosed := range map[base.Term]bool{1: true, 2: false} {
+		d := disk{memfs.NewMem(), datadir.Of("/data", "")}
+		must(t, d.makeDir(d.dirs.Checkpoints))
+		origin := base.Origin{Reason: base.ReasonSnapshotRestore, Digest: strings.Repeat("ab", 16)}
+		metadata, err := wal.AppendOrigin(wal.AppendMetadata(nil, 1, 2), origin)
+		must(t, err)
+		w, err := wal.Create(wal.Options{FS: d.fs, Dir: d.dirs.WAL, FirstBytes: 4096}, metadata)
+		must(t, err)
+		must(t, w.Close())
+		for _, term := range []base.Term{term, 3} { // Running does not change the result.
+			must(t, wal.WriteMark(d.fs, path.Join(d.dirs.Checkpoints, wal.MarkName), wal.Mark{Index: 1, Term: term}, true))
+			wantRecord(t, fmt.Sprint("in term ", term), d, record{Closed: wantClosed})
+		}
 	}
 }
 
