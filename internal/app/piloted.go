@@ -83,12 +83,16 @@ func (p *piloted) Stop() { p.stop() }
 
 func (p *piloted) Info() autopilot.Info {
 	r, s := p.m.r, p.m.Server
+	leader := p.m.replica.State().Leader
+	if p.m.replica.LeaderIsSilent() {
+		leader = 0 // Otherwise a learner would make a cluster that has lost its voters look alive.
+	}
 	return autopilot.Info{
 		Identity: autopilot.Identity{
 			Member: r.memberID, Cluster: r.clusterID, Lineage: r.machine.Generation.Lineage(),
 			FirstRevision: r.firstRevision, Origin: r.origin.Digest, Former: p.former,
 		},
-		Applied: s.Applied(), Members: r.machine.Members.All(), Leader: p.m.replica.State().Leader,
+		Applied: s.Applied(), Members: r.machine.Members.All(), Leader: leader,
 		Ready: isClosed(s.Ready()), Admits: !p.m.awaitsAdmission() && p.m.Closed.Check(nil) == nil,
 		Auth: r.machine.Auth.View().Enabled(),
 	}

@@ -30,10 +30,23 @@ func (r *Replica) heard(m *pb.Message) {
 	switch m.GetType() {
 	case pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap:
 		if m.GetFrom() == uint64(r.state.Leader) {
-			r.absence = absence{}
+			r.absence, r.unheard = absence{}, 0
 		}
 	}
 }
+
+// watchLeader updates the result of LeaderIsSilent. It runs on each tick, even if the member cannot campaign.
+func (r *Replica) watchLeader() {
+	r.unheard++
+	if r.state.Leader == 0 || r.state.IsLeader {
+		r.unheard = 0
+	}
+	r.leaderIsSilent.Store(r.unheard > 2*r.cfg.ElectionTicks)
+}
+
+// LeaderIsSilent reports whether the leader in State has sent nothing for two election timeouts. A member forgets its
+// leader only when it campaigns, so a learner goes on naming a leader that is long gone, as in etcd.
+func (r *Replica) LeaderIsSilent() bool { return r.leaderIsSilent.Load() }
 
 // campaignIfLeaderLost campaigns if the leader is lost and the voters with lower IDs have had their
 // chance. It runs on each tick.

@@ -58,6 +58,7 @@ func (r *Replica) tick() {
 		ticks: r.ticks, state: r.state, logStalled: r.logStalled,
 		commit: r.commit.Load(), applied: r.applied.Load(), lastQueued: r.lastQueued,
 	})
+	r.watchLeader()
 	r.excuseDelayed()
 	r.handOverIfWorseOff()
 	r.handOverIfUnreachable()

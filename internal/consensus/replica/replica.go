@@ -51,6 +51,7 @@ type Replica struct {
 	unreachedFor  int // ticks for which no voter has been able to connect to this leader
 	beats         heartbeats
 	absence       absence
+	unheard       int // ticks since the last message of the leader
 	beforeRemoval transferBeforeRemoval
 	afterRemoval  transferAfterRemoval
 	lastQueued    uint64 // index of the last entry queued for the log
@@ -73,6 +74,7 @@ type Replica struct {
 	appliedTerm                   atomic.Uint64
 	alone                         atomic.Int32 // VoterMode
 	isLeader                      atomic.Bool
+	leaderIsSilent                atomic.Bool
 	// writing is the time at which the current log write began, or nil if no write is in progress.
 	writing atomic.Pointer[time.Time]
 
