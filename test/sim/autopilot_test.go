@@ -316,6 +316,16 @@ func TestAutopilotCommands(t *testing.T) {
 			f.healsWithoutLoss()
 			f.beganWith(base.ReasonSnapshotRestore)
 		}},
+		{"recover while a learner runs", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			f.stopWriting()
+			f.replaceDisks(m[2])
+			f.await("m2 to be a learner", func() bool { return m[2].self().State == control.Joining })
+			f.wait(2 * time.Second)
+			f.replaceDisks(m[1])
+			f.accepts(m[0].recoverCluster)
+			f.healsWithoutLoss()
+		}},
 		{"recover from the newest disk", fleetFlags{size: 5}, func(f *fleet, m []*machine) {
 			f.create()
 			f.powerOff(m[0])
@@ -372,6 +382,14 @@ func TestAutopilotMemberWithData(t *testing.T) {
 			f.wait(5 * time.Second)
 			f.healsWithoutLoss()
 			f.hasSetAside(m[2], datadir.AsidePrefix)
+		}},
+		{"one of two volumes is lost", fleetFlags{size: 3, walDir: true}, func(f *fleet, m []*machine) {
+			f.create()
+			for _, dir := range []string{dataDir, mountedWAL} {
+				f.removeDir(m[2], dir)
+				f.settle()
+				f.healsWithoutLoss()
+			}
 		}},
 		{"damaged raft log", fleetFlags{size: 3, encrypted: true}, func(f *fleet, m []*machine) {
 			f.create()

@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"path"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -85,7 +84,7 @@ func TestAutopilotPowerCuts(t *testing.T) {
 				}
 				p.cut(t, flags, i, nthOperation(25+3*i))
 				if p.keeps {
-					p.cut(t, flags, i+1, afterMove(datadir.AsidePrefix))
+					p.cut(t, flags, i+1, afterMove(datadir.AsidePrefix+"*"))
 				}
 				if p.name == "recover" || p.name == "restore" {
 					p.cut(t, flags, i+2, afterMove("member"))
@@ -108,15 +107,15 @@ func nthOperation(n int) cutPoint {
 	}}
 }
 
-// afterMove selects the first operation after a directory has durably got a name with the given prefix.
-func afterMove(prefix string) cutPoint {
+// afterMove selects the first operation after a directory has durably got a name that matches the pattern.
+func afterMove(pattern string) cutPoint {
 	moved := false
-	return cutPoint{"after the move to " + prefix, func(op memfs.Op, name string) bool {
+	return cutPoint{"after the move to " + pattern, func(op memfs.Op, name string) bool {
 		if moved {
 			return op != memfs.OpSyncDir
 		}
-		isAside := strings.HasPrefix(path.Base(name), datadir.AsidePrefix)
-		moved = op == memfs.OpRename && strings.HasPrefix(path.Base(name), prefix) && isAside == (prefix == datadir.AsidePrefix)
+		matches, _ := path.Match(pattern, path.Base(name)) // The patterns are valid.
+		moved = op == memfs.OpRename && matches
 		return false
 	}}
 }

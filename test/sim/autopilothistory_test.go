@@ -105,7 +105,8 @@ func runFleetHistory(t *testing.T, seed uint64, rounds int) (transcript string) 
 		transcript = f.c.journal.newest(journalLines)
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		t.Logf("%v, %d clusters, %d members, %d writes", f.now().Round(time.Second), len(f.clusters), len(f.owners), len(f.acks))
+		t.Logf("%v, %d clusters, %d members, %d writes",
+			f.now().Round(time.Second), len(f.clusters), len(f.owners), len(f.acks))
 	})
 	return transcript
 }

@@ -92,8 +92,8 @@
 //
 // # Autopilot
 //
-// The tests of autopilot run a fleet: machines that get nothing but --peers, and on which clusters are created, lost and
-// recovered. A writer on each machine records which cluster has acknowledged each write.
+// The tests of autopilot run a fleet: machines that get nothing but --peers, and on which clusters are created, lost
+// and recovered. A writer on each machine records which cluster has acknowledged each write.
 //
 //	fleet_test.go             The machines.
 //	fleetfaults_test.go       Lost and returning disks, damage, partitions, and changes of addresses and lists.

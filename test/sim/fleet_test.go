@@ -228,7 +228,7 @@ func (m *machine) admitting() *process {
 
 func (l *process) cluster() base.ClusterID { return base.ClusterID(l.Server.Header().ClusterID) }
 
-// powerOn starts the program on those of the machines on which it does not run.
+// powerOn starts the program on each machine, unless it runs there already.
 func (f *fleet) powerOn(machines ...*machine) {
 	for _, m := range machines {
 		if m.running() != nil {
@@ -352,7 +352,11 @@ func (d *daemon) Outside() app.Outside {
 }
 
 // Start implements app.Machine.
-func (d *daemon) Start(ctx context.Context, cfg *config.Config, out app.Outside) (*app.Member, <-chan error, func(), error) {
+func (d *daemon) Start(
+	ctx context.Context,
+	cfg *config.Config,
+	out app.Outside,
+) (*app.Member, <-chan error, func(), error) {
 	closePort := func() {}
 	out.Repairing = func(peers http.Handler) { closePort = d.serve(peers) }
 	member, err := app.StartMember(ctx, cfg, out)

@@ -89,7 +89,7 @@ type dataVolume struct {
 	member   base.MemberID
 	cluster  base.ClusterID
 	served   []base.ClusterID // the clusters whose clients a member on this disk has served
-	// acked is the revision of the member's last acknowledged write, and durable that of the one before it, which has
+	// acked and durable are the revisions of the member's last two acknowledged writes. The earlier one, durable, has
 	// had the time to reach the disk.
 	acked, durable int64
 }
@@ -353,7 +353,7 @@ func (m *machine) keptClusters(disk *memfs.Mem) (kept []base.ClusterID) {
 	return kept
 }
 
-// lostWrites returns the acknowledged writes that a member does not have, including those of other clusters.
+// lostWrites returns the acknowledged writes of all clusters that a member does not have.
 func (f *fleet) lostWrites(l *process) []ack {
 	f.mu.Lock()
 	acks := slices.Clone(f.acks)

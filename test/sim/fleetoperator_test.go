@@ -206,6 +206,8 @@ func (f *fleet) follow(m *machine, reason string) bool {
 				f.retire(other)
 			}
 		}
+	case says("so that each list keeps a voter"):
+		f.listLeader()
 	case dirs != nil && !quotedPeer.MatchString(reason):
 		for _, dir := range slices.DeleteFunc(dirs[1:], func(dir string) bool { return dir == "" }) {
 			f.removeDir(m, dir)
@@ -214,6 +216,17 @@ func (f *fleet) follow(m *machine, reason string) bool {
 		return false
 	}
 	return true
+}
+
+// listLeader puts an unlisted leader back on the list, in place of the last machine.
+func (f *fleet) listLeader() {
+	for _, m := range f.all() {
+		if m.self().Role == "leader" && !slices.Contains(f.listed, m) {
+			f.relist(append(slices.Clone(f.listed[:len(f.listed)-1]), m))
+			f.tell(f.all()...)
+			return
+		}
+	}
 }
 
 // newestGeneration returns the last generation that has both acknowledged a write and made a backup.
