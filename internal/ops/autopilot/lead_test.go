@@ -122,6 +122,7 @@ func TestLead(t *testing.T) {
 		{"no replacement yet", "Lfn|f", on("c", func(st *status) { st.Wants = 0 }), nil, "nothing"},
 		{"a replacement joins", "Lfn|f", nil, nil, "after 0s: add_learner c"},
 		{"remove, then promote", "Lfl|f", nil, nil, "after 10s: remove d"},
+		{"no promotion without the removal", "Lfl|f", on("b", otherList), nil, "blocked: d is not listed"},
 		{"a listed voter disagrees", "Lff|ff", on("c", otherList), nil, "c does not have the same --peers"},
 		{"a minority agrees", "L|ff", on("bc", otherList), nil, "only 1 of the 3 voters have the same"},
 		{"a silent name may be an alias", "Lf-|ff", nil, nil, "may be another name for it"},

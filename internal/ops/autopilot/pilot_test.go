@@ -283,15 +283,20 @@ func TestPilotLeaves(t *testing.T) {
 }
 
 func TestPilotWaitsForItsDisk(t *testing.T) {
-	onBench(t, "an unreadable directory", surveyOf("e"), func(b *bench) {
-		faulty := memfs.NewFaulty(b.cfg.FS)
-		faulty.Inject(memfs.Rule{Op: memfs.OpList, Err: errors.New("I/O error")})
-		b.cfg.FS, b.cfg.Policy.BootstrapAlways = faulty, true
-		b.fly()
-		pass(time.Minute)
-		b.wantStarts("after a minute", 0)
-		wantText(b.t, "Waiting", b.Waiting(), "I/O error")
-	})
+	for _, op := range []memfs.Op{memfs.OpList, memfs.OpOpen} {
+		onBench(t, op.String(), surveyOf("e"), func(b *bench) {
+			faulty := memfs.NewFaulty(b.cfg.FS)
+			faulty.Inject(memfs.Rule{Op: op, Err: errors.New("I/O error")})
+			b.cfg.FS, b.cfg.Policy.BootstrapAlways = faulty, true
+			b.fly()
+			pass(time.Minute)
+			b.wantStarts("after a minute", 0)
+			wantText(b.t, "Waiting", b.Waiting(), "I/O error")
+			if b.self().Empty {
+				b.t.Error("the peer says that it is empty, although it cannot read its disk")
+			}
+		})
+	}
 }
 
 func TestReadList(t *testing.T) {
