@@ -127,7 +127,9 @@ func TestAutomatic(t *testing.T) {
 		{"a removed survivor", "dee", report('a', func(r *lostquorum.Report) { r.Removed = true }), "was removed"},
 		{"an unlisted voter", "dee|..", asIs, "the voter d is not in --peers"},
 		{"an unlisted learner", "dee|,", asIs, "recover on a"},
-		{"one empty peer for two voters", "dee|.", func(o *outlook) { o.peer('c').URLs = []string{urlOf(3)} }, "the voter d"},
+		{"one empty peer for two voters", "dee|.", func(o *outlook) {
+			o.peer('c').URLs = []string{urlOf(3)}
+		}, "the voter d"},
 		{"survivors that differ", "dddeeee", func(o *outlook) {
 			for i, st := range o.survivors {
 				st.Report.CommittedRevision, st.Report.Hashes = 5, []lostquorum.Hash{{Revision: 5, Hash: uint32(i / 2)}}

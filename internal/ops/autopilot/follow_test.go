@@ -71,7 +71,7 @@ func TestMayOpen(t *testing.T) {
 		{"no list", "|L", on("a", closed), false},
 		{"a fellow has seen it open", "Lfn", on("a", closed), true},
 		{"a copy from when it was alone", "dLf", on("a", closed, alone), false},
-		{"another cluster is open", "Lfn", all(on("ab", closed), on("b", func(st *status) { st.Cluster, st.Closed = 2, false })), false},
+		{"another cluster is open", "Lfn", all(on("a", closed), on("b", func(st *status) { st.Cluster = 2 })), false},
 	} {
 		if got := edited(c.picture, c.edit).mayOpen(); got != c.want {
 			t.Errorf("%s: mayOpen = %v, want %v", c.name, got, c.want)

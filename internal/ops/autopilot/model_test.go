@@ -387,7 +387,7 @@ func (w *world) excuse() string {
 	return excuse
 }
 
-// hasUnlistedMember reports whether a listed disk knows of a member that is not listed, and has no leader to remove it.
+// hasUnlistedMember reports whether a listed disk knows of a member that is not listed, and has no leader.
 func (w *world) hasUnlistedMember() bool {
 	isUnlisted := func(m membership.Member) bool { return !overlap(m.PeerURLs, w.target) }
 	return slices.ContainsFunc(w.listed(), func(n *node) bool {

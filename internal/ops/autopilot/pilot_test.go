@@ -398,7 +398,10 @@ func TestCommands(t *testing.T) {
 		{name: "a leader", picture: "eLf", path: control.InitPath, body: "{}", want: "not-needed"},
 		{name: "an unknown option", picture: "eee", path: control.InitPath, body: `{"from":"x"}`, want: "400 "},
 		{name: "backups", picture: "eee", path: control.InitPath, body: "{}", backups: true, want: "holds backups"},
-		{name: "an outage", picture: "eee", path: control.InitPath, body: "{}", backups: true, outage: true, want: "no route"},
+		{
+			name: "an outage", picture: "eee", path: control.InitPath, body: "{}",
+			backups: true, outage: true, want: "no route",
+		},
 		{name: "no repository", picture: "eee", path: control.InitPath, body: `{"from_backup":"latest"}`, want: "409 "},
 		{name: "a snapshot over data", picture: "eed", path: control.SnapshotPath, body: "x", want: "cluster recover"},
 		{
