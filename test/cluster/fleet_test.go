@@ -68,7 +68,10 @@ type machine struct {
 func (m *machine) dataDir() string { return filepath.Join(m.home, "data") }
 
 // loopback is a network without faults.
-type loopback struct{ t testing.TB }
+type loopback struct {
+	t    testing.TB
+	home *thread
+}
 
 func (l loopback) place(int) (place, error) {
 	peer := harness.FreeAddr(l.t)
@@ -79,13 +82,14 @@ func (loopback) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 }
 
-func (loopback) start(_ int, cmd *exec.Cmd) error { return cmd.Start() }
-func (loopback) kind() string                     { return "loopback" }
-func (loopback) close()                           {}
+func (l loopback) start(_ int, cmd *exec.Cmd) error { return l.home.do(cmd.Start) }
+func (loopback) kind() string                       { return "loopback" }
+func (l loopback) close()                           { l.home.end() }
 
 // newFleet returns machines on loopback ports, and does not start them.
 func newFleet(t testing.TB, size int, flags ...string) *fleet {
-	f := &fleet{t: t, dir: t.TempDir(), net: loopback{t}, flags: flags}
+	f := &fleet{t: t, dir: t.TempDir(), net: loopback{t, newThread()}, flags: flags}
+	t.Cleanup(f.net.close)
 	f.addMachines(size)
 	return f
 }
