@@ -101,13 +101,21 @@ func (s *survey) reasonToLeave(halt *Halt) *departure {
 	for _, other := range s.liveClusters() {
 		switch {
 		case other.sameCluster(&self.Identity) || other.Address == "":
-		case len(ownLive) == 0 && other.succeeds(&self.Identity):
+		case len(ownLive) == 0 && other.succeeds(&self.Identity) && !s.hasOutlived(other):
 			return &departure{why: fmt.Sprintf("cluster %s has replaced this member's cluster", other.Cluster)}
 		case self.Cluster != 0 && s.prevails(other, self):
 			return &departure{why: fmt.Sprintf("this member's cluster never opened, and cluster %s has a leader", other.Cluster)}
 		}
 	}
 	return nil
+}
+
+// hasOutlived reports whether this peer has writes that a successor lacks, although the successor never opened. The
+// volumes of the earlier cluster have then returned in the middle of the recovery, and that cluster may be the one that
+// has served clients since. It prevails as soon as it has a leader again.
+func (s *survey) hasOutlived(successor *status) bool {
+	branch := successor.Lineage.BranchRevision
+	return !s.isOpen(successor) && branch != 0 && s.self.Revision > branch
 }
 
 // stranger describes a listed peer that has the data of another cluster than this peer's. It returns "" if there is

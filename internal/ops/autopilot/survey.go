@@ -51,6 +51,8 @@ type Info struct {
 	Members []membership.Member `json:"members,omitempty"` // as far as the member has applied the log
 	Leader  base.MemberID       `json:"leader,omitzero"`
 	Applied base.Index          `json:"applied,omitzero"`
+	// Revision is the revision of the keys as far as the member has applied the log, or 0 if it has stopped.
+	Revision int64 `json:"revision,omitzero"`
 	// Ready means that the member has applied an entry of its own since it started, and so has caught up once.
 	Ready bool `json:"ready,omitempty"`
 	// Admits means that the member lets clients in.

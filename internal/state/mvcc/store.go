@@ -113,6 +113,14 @@ func (s *Store) View() *View {
 	}
 }
 
+// PublishedRevision returns the revision of the current view, or 0 after Close. It may be called from any goroutine.
+func (s *Store) PublishedRevision() int64 {
+	if v := s.view.Load(); v != nil {
+		return v.Revision()
+	}
+	return 0
+}
+
 // Publish makes all changes since the last Publish visible to View at once, and returns their
 // events. Only the applier may call it, between transactions.
 func (s *Store) Publish() base.Batch {
