@@ -186,7 +186,7 @@ func planRecovery(survivors []*status, backups *backupView, now time.Time) (*los
 	}
 	if notNeeded, ok := errors.AsType[*lostquorum.NotNeededError](err); ok {
 		return nil, rejected("there is no leader, although the data of a majority is intact (%v); "+
-			"see the logs of those members", notNeeded.Start)
+			"see the status and the logs of those members", notNeeded.Start)
 	}
 	if err != nil {
 		return nil, rejected("the cluster has lost its quorum, and cannot be recovered from the remaining disks: %v", err)

@@ -1,6 +1,7 @@
 package autopilot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -164,7 +165,7 @@ func (p *Pilot) steerLeaderless(ctx context.Context, s *survey) error {
 	if p.order == nil {
 		o := outlook{s, survivors, p.cfg.Policy, backups, stable, p.cfg.Clock.Now()}
 		if reason := p.orderAutomatically(&o); reason != "" {
-			p.report(control.Waiting, reason)
+			p.report(control.Waiting, cmp.Or(p.whyUnrecoverable(&o), reason))
 			return nil
 		}
 	}
@@ -186,6 +187,19 @@ func (p *Pilot) whyNoLeader(s *survey, obstacle *control.Error) string {
 		return stranger
 	}
 	return "the cluster has a leader, but this member has not heard from it"
+}
+
+// whyUnrecoverable returns why this peer's member cannot run, if no recovery is possible either. Nothing will then
+// happen until a person deals with these files. Otherwise it returns "".
+func (p *Pilot) whyUnrecoverable(o *outlook) string {
+	if p.halt == nil {
+		return ""
+	}
+	_, err := planRecovery(o.survivors, nil, o.now)
+	if err == nil || err.Kind != control.Rejected {
+		return ""
+	}
+	return p.whyHalted(o.survey)
 }
 
 // examine publishes the report on this survivor's data. Without a leader the data does not change, so it is read only

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -194,8 +195,11 @@ func (p *Pilot) whyHalted(s *survey) string {
 	case p.halt.is(Removed) && s.self.Address == "":
 		return "this member was removed from its cluster, and is not in --peers. It can be shut down"
 	}
-	return fmt.Sprintf("this member cannot run: %v. If it should join as a new member, move %s away",
-		p.halt, p.cfg.Dirs.Member)
+	files := p.cfg.Dirs.Member
+	if !p.cfg.Dirs.WALInside() {
+		files += " and " + path.Join(p.cfg.Dirs.WAL, "*")
+	}
+	return fmt.Sprintf("this member cannot run: %v. If it should join as a new member, move %s away", p.halt, files)
 }
 
 // dialMoved connects raft to members at the addresses where they respond. That needs no quorum, so it also works when
