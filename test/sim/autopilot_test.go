@@ -342,6 +342,13 @@ func TestAutopilotCommands(t *testing.T) {
 	})
 }
 
+// checkpoint restarts a member. It takes a checkpoint as it stops, and its raft log then depends on that.
+func (f *fleet) checkpoint(m *machine) {
+	f.shutDown(m)
+	f.powerOn(m)
+	f.heals()
+}
+
 func (f *fleet) snapshot() (file []byte) {
 	maintenance := f.listed[0].member().Server.Maintenance
 	must(f.t, maintenance.Snapshot(f.life, &pb.SnapshotRequest{}, func(r *pb.SnapshotResponse) error {
@@ -386,10 +393,20 @@ func TestAutopilotMemberWithData(t *testing.T) {
 		{"one of two volumes is lost", fleetFlags{size: 3, walDir: true}, func(f *fleet, m []*machine) {
 			f.create()
 			for _, dir := range []string{dataDir, mountedWAL} {
+				f.checkpoint(m[2])
 				f.removeDir(m[2], dir)
 				f.settle()
 				f.healsWithoutLoss()
 			}
+		}},
+		{"it is needed for a quorum, but cannot run", fleetFlags{size: 3, walDir: true}, func(f *fleet, m []*machine) {
+			f.create()
+			f.stopWriting()
+			f.checkpoint(m[2])
+			f.removeDir(m[2], dataDir)
+			f.wipe(m[1])
+			f.settle()
+			f.healsWithoutLoss()
 		}},
 		{"damaged raft log", fleetFlags{size: 3, encrypted: true}, func(f *fleet, m []*machine) {
 			f.create()
@@ -525,6 +542,23 @@ func TestAutopilotHiddenCluster(t *testing.T) {
 	runFleetScenarios(t, []fleetScenario{
 		{"one of three", fleetFlags{size: 3}, returnAt(1)},
 		{"three of five", fleetFlags{size: 5}, returnAt(3)},
+		{"a recovery that was abandoned", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			f.unmount(m[1], m[2])
+			f.fillDisk(m[1])
+			f.fillDisk(m[2])
+			f.powerOn(m...)
+			f.accepts(m[0].recoverCluster)
+			f.awaitVoters(m[0], 1)
+			f.powerOff(m[0])
+			f.reveal(m[1], m[2])
+			f.wait(10 * time.Second) // The first cluster acknowledges writes that the second will never have.
+			f.powerOff(m[2])
+			f.powerOn(m[0])
+			f.wait(decisionTime)
+			f.calm()
+			f.healsWithoutLoss()
+		}},
 		{"no backups while closed", fleetFlags{size: 3, backups: true}, func(f *fleet, m []*machine) {
 			f.fillDisk(m[2])
 			f.powerOn(m...)

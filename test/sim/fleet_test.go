@@ -226,8 +226,6 @@ func (m *machine) admitting() *process {
 	return nil
 }
 
-func (l *process) cluster() base.ClusterID { return base.ClusterID(l.Server.Header().ClusterID) }
-
 // powerOn starts the program on each machine, unless it runs there already.
 func (f *fleet) powerOn(machines ...*machine) {
 	for _, m := range machines {
@@ -364,7 +362,7 @@ func (d *daemon) Start(
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	l := &process{Member: member, node: d.node}
+	l := &process{Member: member, node: d.node, cluster: base.ClusterID(member.Server.Header().ClusterID)}
 	d.checkStarted(l)
 	closePort = d.serve(member.PeerHandler())
 	d.member.Store(l)

@@ -143,7 +143,7 @@ func (m *machine) write(key string) bool {
 	if l.carry(ctx, identity{}, &pb.PutRequest{Key: []byte(key)}, &r) != nil || d.dead.Load() {
 		return false
 	}
-	id, generation := l.cluster(), l.Server.Generation.Current()
+	id, generation := l.cluster, l.Server.Generation.Current()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.acks = append(f.acks, ack{key, id, generation.ID, r.Header.Revision})
@@ -175,13 +175,13 @@ func (f *fleet) observe() {
 			if l == nil {
 				continue
 			}
-			facts := f.clusters[l.cluster()]
+			facts := f.clusters[l.cluster]
 			if !facts.opened && facts.maxVoters < f.minSize {
-				f.problem("cluster %s has opened with %d voters, want %d", l.cluster(), facts.maxVoters, f.minSize)
+				f.problem("cluster %s has opened with %d voters, want %d", l.cluster, facts.maxVoters, f.minSize)
 			}
 			facts.opened = true
 			if voters := len(l.Server.Machine().Members.Voters()); voters < f.minSize-1 {
-				f.problem("cluster %s is open with %d voters, want at least %d", l.cluster(), voters, f.minSize-1)
+				f.problem("cluster %s is open with %d voters, want at least %d", l.cluster, voters, f.minSize-1)
 			}
 		}
 		f.mu.Unlock()
@@ -191,7 +191,7 @@ func (f *fleet) observe() {
 func (f *fleet) countVotersLocked() {
 	for _, m := range f.machines {
 		if l := m.member(); l != nil {
-			facts := f.clusters[l.cluster()]
+			facts := f.clusters[l.cluster]
 			facts.maxVoters = max(facts.maxVoters, len(l.Server.Machine().Members.Voters()))
 		}
 	}
@@ -207,7 +207,7 @@ func (d *daemon) checkBackedUp(name string) {
 	if l == nil {
 		return
 	}
-	if facts := f.clusters[l.cluster()]; !facts.opened && facts.maxVoters < f.minSize {
+	if facts := f.clusters[l.cluster]; !facts.opened && facts.maxVoters < f.minSize {
 		f.problem("%s writes %s to the bucket, but its cluster has not opened", d.name, path.Dir(name))
 	}
 }
@@ -310,7 +310,7 @@ func clusterOfLog(disk *memfs.Mem, dir string) base.ClusterID {
 
 // checkStarted is called when the daemon has started a member.
 func (d *daemon) checkStarted(l *process) {
-	f, v, id := d.f, d.mounted, l.cluster()
+	f, v, id := d.f, d.mounted, l.cluster
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if owner := f.owners[l.ID()]; owner != nil && owner != v.owner {
@@ -377,11 +377,11 @@ func (f *fleet) checkWrites(l *process) {
 	for ; g.Parent != 0; g = f.lineage[g.Parent] {
 		inherited[g.Parent] = g.BranchRevision
 	}
-	born := f.clusters[l.cluster()].birth
+	born := f.clusters[l.cluster].birth
 	for _, a := range lost {
 		survived := born != nil && a.cluster == born.former && a.revision <= born.revision
-		if a.cluster == l.cluster() || a.revision <= inherited[a.generation] || survived {
-			f.problem("%s in cluster %s lacks the acknowledged write %+v", l.node.name, l.cluster(), a)
+		if a.cluster == l.cluster || a.revision <= inherited[a.generation] || survived {
+			f.problem("%s in cluster %s lacks the acknowledged write %+v", l.node.name, l.cluster, a)
 			return
 		}
 	}

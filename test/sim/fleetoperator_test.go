@@ -210,7 +210,7 @@ func (f *fleet) follow(m *machine, reason string) bool {
 		f.listLeader()
 	case dirs != nil && !quotedPeer.MatchString(reason):
 		for _, dir := range slices.DeleteFunc(dirs[1:], func(dir string) bool { return dir == "" }) {
-			f.removeDir(m, dir)
+			f.removeDir(m, strings.TrimSuffix(dir, "/*"))
 		}
 	default:
 		return false

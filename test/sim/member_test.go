@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/app"
+	"keelson/internal/base"
 	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs"
 	"keelson/internal/base/vfs/memfs"
@@ -97,6 +98,7 @@ type process struct {
 	server *http.Server
 
 	metrics *observability.Metrics
+	cluster base.ClusterID // set only in a fleet
 }
 
 func (l *process) isGone() bool {
