@@ -335,6 +335,8 @@ func (n *node) hasVoterOf(g *group) bool {
 	return votes(n.mounted) || votes(n.hidden)
 }
 
+func (w *world) isListed(m membership.Member) bool { return overlap(m.PeerURLs, w.target) }
+
 func (w *world) listed() []*node {
 	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool { return !slices.Contains(w.target, n.url) })
 }
@@ -373,6 +375,9 @@ func (w *world) excuse() string {
 	case hasFormer && !groups[0].leader.canCommit():
 		// Only a voter's own disk or an empty one shows what has become of that voter.
 		excuse, phrases = "a former member has a voter's address", []string{"etcdctl cluster recover"}
+	case w.resizes && len(groups) == 1 && !slices.ContainsFunc(groups[0].voters(), w.isListed):
+		// The only voter that the new list had kept has lost its disk.
+		excuse, phrases = "no listed voter", []string{"in --peers"}
 	case w.resizes && w.hasUnlistedMember():
 		excuse, phrases = "the data may be on unlisted machines", []string{"in --peers"}
 	default:
@@ -389,7 +394,7 @@ func (w *world) excuse() string {
 
 // hasUnlistedMember reports whether a listed disk knows of a member that is not listed, and has no leader.
 func (w *world) hasUnlistedMember() bool {
-	isUnlisted := func(m membership.Member) bool { return !overlap(m.PeerURLs, w.target) }
+	isUnlisted := func(m membership.Member) bool { return !w.isListed(m) }
 	return slices.ContainsFunc(w.listed(), func(n *node) bool {
 		v := n.mounted
 		return v.group != nil && !v.group.leader.canCommit() && slices.ContainsFunc(v.members(), isUnlisted)
