@@ -99,8 +99,10 @@ func (s *survey) reasonToLeave(halt *Halt) *departure {
 		return &departure{why: "this member's raft log is damaged", damaged: true}
 	}
 	for _, other := range s.liveClusters() {
+		// The leader itself may be on its way out of the list.
+		isListed := func(st *status) bool { return st.sameCluster(&other.Identity) && st.hasLeader() && st.Address != "" }
 		switch {
-		case other.sameCluster(&self.Identity) || other.Address == "":
+		case other.sameCluster(&self.Identity) || len(s.statuses(isListed)) == 0:
 		case len(ownLive) == 0 && other.succeeds(&self.Identity) && !s.hasOutlived(other):
 			return &departure{why: fmt.Sprintf("cluster %s has replaced this member's cluster", other.Cluster)}
 		case self.Cluster != 0 && s.prevails(other, self):

@@ -100,6 +100,11 @@ func TestReasonToLeave(t *testing.T) {
 		{"a successor", "deX", on("c", successor), nil, "kept: cluster d has replaced"},
 		{"a successor without a leader", "deX", on("c", successor, leaderless), nil, "stays"},
 		{"a successor that is not listed", "dee|X", on("d", successor), nil, "stays"},
+		{"a successor whose leader is not listed", "deX|X", func(s *survey) {
+			successor(s.peer('d'))
+			s.peer('c').Info = s.peer('d').Info
+			s.peer('c').Member++
+		}, nil, "has replaced"},
 		{"a successor of a live cluster", "dLfX", on("d", successor), nil, "stays"},
 		{"it never opened", "LeX", on("a", closed), nil, "kept: this member's cluster never opened"},
 		{"a fellow has seen it open", "ddX", on("a", closed), nil, "stays"},

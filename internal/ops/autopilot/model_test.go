@@ -367,7 +367,7 @@ func (w *world) excuse() string {
 	excuse, phrases := "", []string{}
 	switch {
 	case len(groups) > 1:
-		excuse, phrases = "data of two clusters", []string{"has the data of", "different clusters"}
+		excuse, phrases = "data of two clusters", []string{"has the data of", "different clusters", "it was removed"}
 	case len(groups) == 0 && (hasKept || !w.policy.BootstrapAlways):
 		excuse, phrases = "no permit", []string{"etcdctl cluster init"}
 	case len(groups) == 1 && !hasCurrent:
