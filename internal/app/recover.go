@@ -235,6 +235,8 @@ func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 	}
 	if ck == nil && r.origin.Joined != nil {
 		r.machine.Generation.Join(*r.origin.Joined)
+	} else if ck == nil && r.origin.Reason == "" { // etcd wrote this log, and its database was lost
+		r.machine.Generation.Join(base.Lineage{})
 	}
 	if r.isNew {
 		return nil

@@ -72,8 +72,18 @@ type Lineage struct {
 // MaxForked limits Lineage.Forked. A member that has missed more forks must be added to the cluster again.
 const MaxForked = 16
 
-// Conflicts reports whether members with the two lineages must be kept apart. An unknown generation
-// conflicts with nothing.
+// Has reports whether id is the known ID of the generation, or one from which the generation forked.
+func (l Lineage) Has(id GenerationID) bool {
+	return id != 0 && (id == l.ID || slices.Contains(l.Forked, id))
+}
+
+// Unrelated reports whether members with the two lineages must be kept apart. Two forks of one generation are
+// related, because a member that missed the first fork may have proposed the second.
+func (l Lineage) Unrelated(other Lineage) bool {
+	return l.Conflicts(other) && !slices.ContainsFunc(l.Forked, other.Has)
+}
+
+// Conflicts reports whether neither lineage continues the other. An unknown generation conflicts with nothing.
 func (l Lineage) Conflicts(other Lineage) bool {
 	if l.ID == 0 || other.ID == 0 || l.ID == other.ID {
 		return false

@@ -21,4 +21,7 @@ const (
 	ProblemPaused       ProblemKind = "paused"             // the process recently did not run for a while
 	ProblemCertificate  ProblemKind = "certificate_ends"   // a certificate has expired or will expire soon
 	ProblemMemoryLow    ProblemKind = "memory_low"         // the data leaves clients too little of the memory limit
+
+	ProblemOtherKeys       ProblemKind = "other_keys"       // the member's keys may belong to another history
+	ProblemOtherGeneration ProblemKind = "other_generation" // there is a leader, but a peer has another generation
 )

@@ -31,6 +31,7 @@ import (
 	"keelson/internal/server/slowlog"
 	"keelson/internal/server/space"
 	"keelson/internal/server/versionsvc"
+	"keelson/internal/state/membership"
 )
 
 // Parts holds the components of a member other than the write path. Other packages use the exported fields.
@@ -80,7 +81,14 @@ func (s *Server) newGeneration() *generation.Manager {
 			return err
 		},
 		Checkpoint: func(ctx context.Context) error { return s.checkpoints.Take(ctx, checkpointer.Keep) },
-		Clock:      c.Clock, Life: s.life, Logger: s.log,
+		SameKeys: func(ctx context.Context, with []membership.Member, rev int64) map[base.MemberID]bool {
+			return s.HashCheck.SameKeys(ctx, with, rev, s.Log().Stats().LiveBytes)
+		},
+		Publish: func(v generation.Verdict) {
+			s.HashCheck.SetDispute(hashcheck.Dispute{Different: v.Different, Outvoted: v.Outvoted})
+			s.Health.ReportOtherKeys(v.Problem)
+		},
+		Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
 }
 
@@ -144,6 +152,8 @@ func (s *Server) Bind(r *replica.Replica) {
 		Digests:           &s.Applier.digests,
 		RequestCheckpoint: s.checkpoints.Request,
 		SetDiverged:       r.SetDiverged,
+		HasGeneration:     func() bool { return s.Generation.Current().ID != 0 },
+		Disputed:          s.Generation.Disputed,
 		Member:            s,
 		ReadError:         s.fault.check,
 		Clock:             c.Clock,

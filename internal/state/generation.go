@@ -52,12 +52,12 @@ type GenerationStore struct {
 type generationState struct {
 	Lineage base.Lineage `json:"lineage,omitzero"`
 	// Unseen matters while the ID is unknown. The entries up to this index may hold a claim that other members
-	// accepted, so a later claim counts only if its proposer has ruled that out.
+	// accepted, or a change of the members, so what the members reported before this index is out of date.
 	Unseen base.Index `json:"unseen,omitzero"`
 }
 
-// allUnseen is the Unseen index of a joining member, which cannot tell old claims from current ones until it
-// has caught up.
+// allUnseen is the Unseen index of a member that joins or whose state came from etcd. Until such a member has
+// caught up, it cannot tell current claims from those of a generation that the cluster has since forgotten.
 const allUnseen = base.Index(math.MaxUint64)
 
 func (s *GenerationStore) get() generationState {
@@ -73,9 +73,10 @@ func (s *GenerationStore) Lineage() base.Lineage { return s.get().Lineage }
 // Complete reports whether the member has seen every claim that was ever made in its cluster.
 func (s *GenerationStore) Complete() bool { return s.get().Unseen == 0 }
 
-// Learn sets the generation to one that another member has reported, unless the generation is already known.
-func (s *GenerationStore) Learn(l base.Lineage) {
-	if s.Lineage().ID == 0 && l.ID != 0 {
+// Learn sets the generation to one that another member had at or after the given index. It does nothing if the
+// generation is already known, or if that report is out of date.
+func (s *GenerationStore) Learn(l base.Lineage, at base.Index) {
+	if old := s.get(); old.Lineage.ID == 0 && l.ID != 0 && at >= old.Unseen {
 		s.state.Store(&generationState{Lineage: l})
 	}
 }
@@ -84,10 +85,10 @@ func (s *GenerationStore) Learn(l base.Lineage) {
 // other members have reported, if any.
 func (s *GenerationStore) Join(l base.Lineage) {
 	s.state.Store(&generationState{Unseen: allUnseen})
-	s.Learn(l)
+	s.Learn(l, allUnseen)
 }
 
-// CaughtUp tells a joining member that the claims after the given index are current. It reports whether the
+// CaughtUp records that the claims after the given index are current. It reports whether the
 // store has changed.
 func (s *GenerationStore) CaughtUp(applied base.Index) bool {
 	if s.get().Unseen != allUnseen {
@@ -102,12 +103,21 @@ func (s *GenerationStore) CaughtUp(applied base.Index) bool {
 func (s *GenerationStore) Scan(e *pb.Entry) {
 	index := base.Index(e.GetIndex())
 	if e.GetType() == pb.EntryConfChange {
-		s.apply(index, e.GetData())
+		s.applyConf(index, e.GetData())
 		return
 	}
 	req, _ := wire.ParseRaftRequest(e.GetData()) // the kind is 0 after an error
 	if req.Kind == wire.KindClusterMemberAttrSet {
 		s.apply(index, req.Body)
+	}
+}
+
+// applyConf applies a configuration change. A claim that was prepared before the change no longer counts, because
+// its proposer may not have asked a new member, which may have an ID.
+func (s *GenerationStore) applyConf(index base.Index, change []byte) {
+	s.apply(index, change)
+	if old := s.get(); old.Unseen != 0 {
+		s.state.Store(&generationState{Unseen: max(old.Unseen, index)})
 	}
 }
 
@@ -130,11 +140,13 @@ func (s *GenerationStore) apply(index base.Index, message []byte) {
 	case old.Lineage.ID == 0 && (c.Replaces != 0 || c.After < old.Unseen):
 		// Other members may accept this claim, so it also casts doubt on the claims that race with it.
 		next = generationState{Unseen: max(old.Unseen, index)}
+	case c.Reason == base.ReasonFork && old.Lineage.Has(c.Replaces) && !old.Lineage.Has(c.ID):
+		// The proposer may have missed a fork, because etcd's snapshots skip entries. It accepts its own claim, so
+		// the other members must accept it too.
+		forked := slices.Concat([]base.GenerationID{old.Lineage.ID}, old.Lineage.Forked)
+		next.Lineage.Forked = forked[:min(len(forked), base.MaxForked)]
 	case old.Lineage.ID != c.Replaces:
 		return
-	case c.Reason == base.ReasonFork:
-		forked := slices.Concat([]base.GenerationID{c.Replaces}, old.Lineage.Forked)
-		next.Lineage.Forked = forked[:min(len(forked), base.MaxForked)]
 	}
 	s.state.Store(&next)
 }
@@ -148,7 +160,7 @@ func (s *GenerationStore) Section() (checkpoint.Section, error) {
 // Restore loads the store from a checkpoint. A known generation is kept if the checkpoint has none, as in a
 // snapshot from an etcd leader, or if the checkpoint precedes a fork that the store already has.
 func (s *GenerationStore) Restore(ck *checkpoint.Checkpoint) error {
-	next := generationState{Unseen: ck.Applied}
+	next := generationState{Unseen: allUnseen}
 	if data, ok := ck.Section(SectionGeneration); ok {
 		next = generationState{}
 		if err := json.Unmarshal(data, &next); err != nil {

@@ -30,6 +30,7 @@ func TestClaimsNeverSplitMembers(t *testing.T) {
 		if err := s.Restore(&checkpoint.Checkpoint{Applied: converted}); err != nil {
 			t.Fatal(err)
 		}
+		s.CaughtUp(converted)
 		if converted < 200 {
 			scanClaim(t, &s, 200, 1, 190)
 		}
@@ -60,5 +61,56 @@ func TestSnapshotFromEtcdKeepsTheGeneration(t *testing.T) {
 	}
 	if got := s.Lineage().ID; got != 7 {
 		t.Errorf("generation after a checkpoint without one = %s, want 7", got)
+	}
+}
+
+// TestConvertedMemberIgnoresOldClaims replays a claim on a member that ran etcd when the claim was made. The cluster
+// may have forgotten that ID and chosen another one.
+func TestConvertedMemberIgnoresOldClaims(t *testing.T) {
+	var s GenerationStore
+	if err := s.Restore(&checkpoint.Checkpoint{Applied: 100}); err != nil {
+		t.Fatal(err)
+	}
+	scanClaim(t, &s, 200, 1, 199)
+	if got := s.Lineage().ID; got != 0 {
+		t.Errorf("generation before the member has caught up = %s, want none", got)
+	}
+}
+
+// TestConfChangeOutdatesReports checks that neither a claim nor a peer's ID counts if the members have changed since.
+func TestConfChangeOutdatesReports(t *testing.T) {
+	var s GenerationStore
+	s.Join(base.Lineage{})
+	s.CaughtUp(100)
+	s.Scan(&pb.Entry{Index: proto.Uint64(101), Type: pb.EntryConfChange.Enum()})
+	s.Learn(base.Lineage{Generation: base.Generation{ID: 1}}, 100)
+	scanClaim(t, &s, 102, 2, 100)
+	scanClaim(t, &s, 103, 3, 102)
+	if got := s.Lineage().ID; got != 3 {
+		t.Errorf("generation = %s, want the ID 3 that was claimed after the change", got)
+	}
+}
+
+// TestMissedForkConverges lets a member that has missed a fork propose another one.
+func TestMissedForkConverges(t *testing.T) {
+	fork := func(s *GenerationStore, id base.GenerationID) {
+		body, err := Claim{Generation: base.Generation{ID: id, Reason: base.ReasonFork}, Replaces: 1}.AppendTo(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.apply(base.Index(10*id), body)
+	}
+	var current, missed GenerationStore
+	scanClaim(t, &current, 5, 1, 0)
+	scanClaim(t, &missed, 5, 1, 0)
+	fork(&current, 2)
+	fork(&missed, 3)
+	if a, b := current.Lineage(), missed.Lineage(); a.Unrelated(b) || b.Unrelated(a) {
+		t.Errorf("lineages %+v and %+v are unrelated, want the members to stay connected", a, b)
+	}
+	fork(&current, 3)
+	fork(&current, 2) // applied again after the scan at startup
+	if got := current.Lineage().ID; got != 3 {
+		t.Errorf("generation after both forks = %s, want 3", got)
 	}
 }

@@ -144,7 +144,7 @@ func (m *Machine) applyConf(data []byte, want func(uint64) bool, res *Result) er
 		return invalid(fmt.Errorf("configuration change: %w", err))
 	}
 	res.IsConf, res.ID = true, cc.GetId()
-	m.Generation.apply(res.Index, data)
+	m.Generation.applyConf(res.Index, data)
 	ch, err := m.Members.Validate(cc)
 	if err != nil {
 		if !isRejection(err) {

@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -207,6 +209,118 @@ func TestGenerationSurvivesSnapshotFromEtcd(t *testing.T) {
 	keelson.Kill()
 	keelson.Start()
 	wantGeneration(t, want, keelson)
+}
+
+// etcdCluster starts three members that run etcd 3.6, or skips the test.
+func etcdCluster(t *testing.T) []*harness.Member {
+	skipIfShort(t)
+	etcd := os.Getenv("KEELSON_ETCD36_BIN")
+	if etcd == "" {
+		t.Skip("KEELSON_ETCD36_BIN is not set")
+	}
+	t.Parallel()
+	ms := harness.NewCluster(t, 3, "--strict-reconfig-check=false")
+	for _, m := range ms {
+		m.Program = etcd
+		m.Launch()
+	}
+	writeThroughEach(t, ms...)
+	return ms
+}
+
+// convert starts a stopped etcd member as Keelson.
+func convert(m *harness.Member) {
+	m.Program = ""
+	m.Flags = append(m.Flags, "--digest-interval=200ms", "--log-level=debug")
+	m.Launch()
+}
+
+// TestGenerationOfStoppedLearner converts a voter while the only member that has an ID is a stopped learner.
+func TestGenerationOfStoppedLearner(t *testing.T) {
+	ms := etcdCluster(t)
+	ctl := func(args ...string) string {
+		return harness.Run(t, "etcdctl", append([]string{"--endpoints", ms[0].ClientURL()}, args...)...)
+	}
+	learner := harness.NewMember(t, "learner", "--initial-cluster-state=existing")
+	learner.Cluster = ms[0].Cluster + ",learner=" + learner.PeerURL()
+	ctl("member", "add", learner.Name, "--learner", "--peer-urls", learner.PeerURL())
+	writeThroughEach(t, ms...)
+	learner.Start()
+	want := awaitGeneration(t, learner).ID
+
+	// The learner keeps the hash of a compaction at the current revision, which the converted member will not have.
+	var status struct{ Header struct{ Revision int64 } }
+	if err := json.Unmarshal([]byte(ctl("get", "key", "-w", "json")), &status); err != nil {
+		t.Fatal(err)
+	}
+	ctl("compact", "--physical", fmt.Sprint(status.Header.Revision))
+	learner.Terminate(t)
+
+	ms[2].Terminate(t)
+	convert(ms[2])
+	ms[2].Log.Await(t, "the generation is not settled yet")
+	learner.Start()
+	wantGeneration(t, want, ms[2])
+}
+
+// TestConvertedMemberNeedsTheSameKeys converts a member whose raft log matches the cluster's but whose keys do not.
+// It must stop serving, whether it is converted after the others or first, when it chooses the ID.
+func TestConvertedMemberNeedsTheSameKeys(t *testing.T) {
+	for name, order := range map[string][]int{"last": {0, 2}, "first": {2, 0}} {
+		t.Run(name, func(t *testing.T) {
+			ms := etcdCluster(t)
+			good, stray := ms[0], ms[2]
+			harness.Run(t, "etcdctl", "--endpoints", stray.ClientURL(), "put", "key", "right value")
+			for _, i := range order {
+				ms[i].Terminate(t)
+				if ms[i] == stray {
+					replaceInFile(t, filepath.Join(stray.Dir, "member", "snap", "db"), "right value", "wrong value")
+				}
+				convert(ms[i])
+				if i == order[0] {
+					awaitGeneration(t, ms[i])
+				}
+			}
+			stray.Log.Await(t, "this member's keys differ from those of m1")
+			stray.Log.Await(t, "this member closes client connections")
+			if isReady(stray) {
+				t.Error("the member with other keys passes /readyz, want it to fail")
+			}
+			writeThroughEach(t, ms[:2]...)
+			eventually(t, "the member with the majority's keys to be ready", func() bool { return isReady(good) })
+			if line, ok := ms[order[1]].Log.Find("this member belongs to a generation"); ok {
+				t.Errorf("the second converted member logged %s, want it to have no generation", line)
+			}
+			status := harness.Run(t, "etcdctl", "--endpoints", good.ClientURL(), "scrub", "status")
+			if !strings.Contains(status, " NO") {
+				t.Errorf("scrub status printed %q, want it to say that the members are not equal", status)
+			}
+
+			replaceMember(t, ms, stray)
+			stray.Launch()
+			wantGeneration(t, awaitGeneration(t, good).ID, stray)
+		})
+	}
+}
+
+func isReady(m *harness.Member) bool {
+	resp, err := http.Get(m.ClientURL() + "/readyz")
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	return resp.StatusCode == http.StatusOK
+}
+
+func replaceInFile(t *testing.T, file, from, to string) {
+	t.Helper()
+	content, err := os.ReadFile(file)
+	if err != nil || !bytes.Contains(content, []byte(from)) {
+		t.Fatalf("reading %s returned %v, want a file that contains %q", file, err, from)
+	}
+	if err := os.WriteFile(file, bytes.ReplaceAll(content, []byte(from), []byte(to)), 0o600); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // replaceMember stops m, empties its data directory, and adds it to the cluster under a new ID.

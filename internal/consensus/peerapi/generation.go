@@ -9,7 +9,7 @@ import (
 )
 
 // GenerationPath is where a member reports its generation. It is served to everyone, including members of
-// other generations and members that have not started yet, because it reveals no stored data.
+// other generations and members that have not started yet, because it reveals no keys or values.
 const GenerationPath = "/keelson/v1/generation"
 
 // GenerationReply is the response to GET GenerationPath.
@@ -19,6 +19,10 @@ type GenerationReply struct {
 	Cluster base.ClusterID `json:"cluster"`
 	// Applied is an index that the member had applied when it had this lineage.
 	Applied base.Index `json:"applied"`
+	// Revision is a revision that the member had at or after Applied.
+	Revision int64 `json:"revision,omitzero"`
+	// Outvotes lists the members whose keys differ from this member's, if a majority has this member's keys.
+	Outvotes []base.MemberID `json:"outvotes,omitempty"`
 	// Unsupported means that the member runs etcd. The other fields are then zero.
 	Unsupported bool `json:"-"`
 }

@@ -67,6 +67,8 @@ type DigestReply struct {
 	// are listed in Agreed.
 	Copied bool            `json:"copied,omitempty"`
 	Agreed []base.MemberID `json:"agreed,omitempty"`
+	// Disputed lists the members whose keys this member has found to differ from its own.
+	Disputed []base.MemberID `json:"disputed,omitempty"`
 }
 
 // Digest is the digest after the entry at Index.

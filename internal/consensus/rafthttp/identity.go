@@ -96,7 +96,7 @@ func (id identity) String() string {
 // member. The result can change from false to true when this member learns its generation.
 func (t *Transport) conflicts(other *identity) bool {
 	return other != nil && (differ(t.cfg.FirstRevision, other.firstRevision) || differ(t.cfg.Origin, other.origin) ||
-		t.cfg.Lineage().Conflicts(other.lineage))
+		t.cfg.Lineage().Unrelated(other.lineage))
 }
 
 // differ reports whether two values are both known and unequal.
@@ -121,7 +121,7 @@ func (t *Transport) sameHistory(w http.ResponseWriter, r *http.Request) bool {
 }
 
 // hintGenerations lists the operator's choices when members belong to different generations.
-const hintGenerations = "members of different generations never mix, and no data was changed; " +
+const hintGenerations = "members of different generations reject each other and keep their files; " +
 	"to keep the other members' data, remove this member from their cluster and add it again " +
 	"with an empty data directory; to keep this member's data, stop the others and run `etcdutl recover` here; " +
 	"after a restore, restore all members from the same file, " +

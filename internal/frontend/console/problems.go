@@ -385,6 +385,13 @@ func (m *member) explain(r base.Problem) problem {
 		p.Level, p.Sentence = levelCritical, m.Name+" cannot process writes."
 	case base.ProblemWithdrawn:
 		p.Sentence = m.Name + " has stopped serving clients."
+	case base.ProblemOtherKeys, base.ProblemOtherGeneration:
+		p.Level, p.Sentence = levelCritical, m.Name+" and another member have different data."
+		next = step{
+			Title:   "Replace the members that have the wrong data.",
+			Text:    "Copy their data directories first. This command shows which members agree.",
+			Command: "etcdctl endpoint hashkv --cluster",
+		}
 	case base.ProblemDiskSlow:
 		p.Sentence = m.Name + " has a slow disk."
 	case base.ProblemPaused:

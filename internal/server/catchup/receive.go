@@ -100,7 +100,7 @@ func (m *Manager) prepare(r *Received) (err error) {
 	if err := s.Generation.Restore(r.Incoming.Checkpoint); err != nil {
 		return err
 	}
-	if theirs, ours := s.Generation.Lineage(), m.cfg.Machine.Generation.Lineage(); theirs.Conflicts(ours) {
+	if theirs, ours := s.Generation.Lineage(), m.cfg.Machine.Generation.Lineage(); theirs.Unrelated(ours) {
 		return fmt.Errorf("the snapshot belongs to generation %s, but this member to generation %s", theirs.ID, ours.ID)
 	}
 	if err := m.cfg.Member.CheckVersion(s.Members.Version()); err != nil {

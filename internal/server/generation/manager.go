@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/membershippb"
@@ -20,10 +21,11 @@ import (
 )
 
 // A member that does not know its generation asks the other members. The pause between two rounds doubles from
-// minPause to maxPause.
+// minPause to maxPause. Hashing reads every record, so a pause also lasts hashPauses times as long as that took.
 const (
-	minPause = 100 * time.Millisecond
-	maxPause = 2 * time.Second
+	minPause   = 100 * time.Millisecond
+	maxPause   = 2 * time.Second
+	hashPauses = 10
 )
 
 // Config is the configuration of a Manager.
@@ -46,15 +48,21 @@ type Config struct {
 	Propose func(ctx context.Context, body []byte) error
 	// Checkpoint makes the applied state durable.
 	Checkpoint func(context.Context) error
-	Clock      clock.Clock
-	Life       *lifecycle.Group
-	Logger     *zap.Logger
+	// SameKeys behaves like hashcheck.Checker.SameKeys.
+	SameKeys func(ctx context.Context, with []membership.Member, rev int64) map[base.MemberID]bool
+	// Publish is called with the result of each comparison of the members' keys.
+	Publish func(Verdict)
+	Clock   clock.Clock
+	Life    *lifecycle.Group
+	Logger  *zap.Logger
 }
 
 // Member is the interface through which a Manager uses the member that it belongs to.
 type Member interface {
 	// Applied returns the last applied index.
 	Applied() base.Index
+	// Linearize waits until everything that is committed now is applied here.
+	Linearize(ctx context.Context) error
 	// OnApply runs f on the apply goroutine, between batches, and returns when it has run.
 	OnApply(ctx context.Context, f func()) error
 }
@@ -72,11 +80,19 @@ type Peers interface {
 type Manager struct {
 	cfg    Config
 	logged base.GenerationID // the generation that was last logged
+
+	disputed chan struct{} // see Disputed
+	verdict  atomic.Pointer[Verdict]
+
+	// These fields belong to Run.
+	findings map[base.MemberID]finding
+	hashing  time.Duration // the time spent on hashing since the last pause
 }
 
 // New returns a Manager, and logs the generation if it is known. It starts no goroutines.
 func New(cfg Config) *Manager {
-	m := &Manager{cfg: cfg}
+	m := &Manager{cfg: cfg, disputed: make(chan struct{}, 1)}
+	m.verdict.Store(&Verdict{})
 	m.Applied()
 	return m
 }
@@ -87,10 +103,26 @@ func (m *Manager) Current() base.Generation { return m.cfg.Machine.Generation.Li
 
 // Report returns this member's response to a peer that asks for its generation.
 func (m *Manager) Report() peerapi.GenerationReply {
-	applied := m.cfg.Member.Applied() // read first, so that the lineage is at least as new
-	lineage := m.cfg.Machine.Generation.Lineage()
-	return peerapi.GenerationReply{Lineage: lineage, Cluster: m.cfg.ClusterID, Applied: applied}
+	applied := m.cfg.Member.Applied() // read first, so that the lineage and the revision are at least as new
+	reply := peerapi.GenerationReply{
+		Lineage: m.cfg.Machine.Generation.Lineage(), Cluster: m.cfg.ClusterID, Applied: applied, Revision: m.revision(),
+	}
+	if v := m.verdict.Load(); v.confirmed {
+		reply.Outvotes = v.Different
+	}
+	return reply
 }
+
+// revision returns the revision that clients can read.
+func (m *Manager) revision() int64 {
+	v := m.cfg.Machine.KV.View()
+	defer v.Release()
+	return v.Revision()
+}
+
+// Disputed makes Run compare this member's keys with the other members' even if the generation is known. Call it when
+// another member has found a difference, because that does not show which of the two is wrong. It does not block.
+func (m *Manager) Disputed() { lifecycle.Signal(m.disputed) }
 
 // Fork gives the cluster a new generation whose parent is the generation from. Call it when the
 // cluster's history turns out to differ from an earlier history with the same ID. It returns once this member
@@ -174,8 +206,9 @@ func (m *Manager) Install(ck *checkpoint.Checkpoint) error {
 	return nil
 }
 
-// Run runs until the generation is known. It has work to do only on a member whose state came from
-// etcd. It waits until the member is ready, because only then are its peers known to share its history.
+// Run settles the generation of a member whose state came from etcd, and compares the members' keys for as long as
+// they are disputed. It waits until the member is ready, because only then has the member caught up with the raft log.
+// It returns when the member stops.
 func (m *Manager) Run() {
 	select {
 	case <-m.cfg.Ready:
@@ -183,18 +216,27 @@ func (m *Manager) Run() {
 		return
 	}
 	ctx := m.cfg.Life.Context()
-	for pause := minPause; m.Current().ID == 0; pause = min(2*pause, maxPause) {
-		if err := m.ask(ctx); err != nil {
-			m.cfg.Logger.Debug("the generation is still unknown", zap.Error(err))
+	for pause := minPause; ; pause = min(2*pause, maxPause) {
+		if m.Current().ID != 0 && !m.differs() {
+			select {
+			case <-m.disputed:
+			case <-m.cfg.Life.Done():
+				return
+			}
 		}
-		if !m.cfg.Life.Sleep(ctx, pause) {
+		m.hashing = 0
+		if err := m.settle(ctx); err != nil {
+			m.cfg.Logger.Debug("the generation is not settled yet", zap.Error(err))
+		}
+		if !m.cfg.Life.Sleep(ctx, max(pause, hashPauses*m.hashing)) {
 			return
 		}
 	}
 }
 
-// ask learns the generation from another member, or proposes one if no voter has any.
-func (m *Manager) ask(ctx context.Context) error {
+// settle compares this member's keys with the other members'. If the generation is unknown, settle then learns it
+// from a member with the same keys, or proposes one if no member has any.
+func (m *Manager) settle(ctx context.Context) error {
 	store := &m.cfg.Machine.Generation
 	changed := false
 	if err := m.cfg.Member.OnApply(ctx, func() { changed = store.CaughtUp(m.cfg.Member.Applied()) }); err != nil {
@@ -206,40 +248,92 @@ func (m *Manager) ask(ctx context.Context) error {
 			return err
 		}
 	}
-	after := m.cfg.Member.Applied()
-	var waiting error
-	for _, other := range m.cfg.Machine.Members.All() {
-		if other.ID == m.cfg.ID {
-			continue
-		}
-		reply, err := m.askMember(ctx, other)
+	s, err := m.survey(ctx)
+	if err != nil {
+		return err
+	}
+	hasID := slices.ContainsFunc(s.peers, func(p peer) bool { return p.reply.Lineage.ID != 0 })
+	if s.missing != nil && !hasID && m.Current().ID == 0 && !m.differs() {
+		return s.missing // hashing could not lead to an ID
+	}
+	same, err := m.compare(ctx, s)
+	if err != nil || m.Current().ID != 0 {
+		return err
+	}
+	// Every Keelson member will accept a claim, so all of them must have this member's keys.
+	waiting := s.missing
+	for _, p := range s.peers {
 		switch {
-		case reply.Lineage.ID != 0:
-			return m.learn(ctx, reply.Lineage)
-		case other.IsLearner:
-		case err != nil:
-			waiting = err
-		case !reply.Unsupported && reply.Applied < after:
-			waiting = fmt.Errorf("member %s has not applied entry %d yet", other.ID, after)
+		case p.reply.Unsupported:
+		case !same[p.ID]:
+			waiting = fmt.Errorf("member %s is not known to have the same keys", p.ID)
+		case p.reply.Lineage.ID != 0:
+			return m.learn(ctx, p.reply.Lineage, s.index)
 		}
 	}
-	if waiting != nil || m.Current().ID != 0 {
+	if waiting != nil {
 		return waiting
 	}
 	g := m.newGeneration(base.Origin{Reason: base.ReasonMigration})
-	return m.proposeClaim(ctx, state.Claim{Generation: g, After: after})
+	return m.proposeClaim(ctx, state.Claim{Generation: g, After: s.index})
 }
 
-// learn adopts the generation of another member. No raft entry records that, so it takes a checkpoint.
-func (m *Manager) learn(ctx context.Context, l base.Lineage) error {
+// learn adopts the generation that another member had at or after an index. No raft entry records that, so it takes
+// a checkpoint.
+func (m *Manager) learn(ctx context.Context, l base.Lineage, at base.Index) error {
 	err := m.cfg.Member.OnApply(ctx, func() {
-		m.cfg.Machine.Generation.Learn(l)
+		m.cfg.Machine.Generation.Learn(l, at)
 		m.Applied()
 	})
 	if err != nil {
 		return err
 	}
 	return m.cfg.Checkpoint(ctx)
+}
+
+// A survey holds what the other members reported once they had applied an index.
+type survey struct {
+	index    base.Index
+	revision int64 // this member's revision at the index
+	// peers are the members that have applied the index, and the etcd members.
+	peers []peer
+	// missing says why some member is not among the peers. Such a member may have an ID, even if it is a learner.
+	missing error
+}
+
+// A peer is another member and its response.
+type peer struct {
+	membership.Member
+	reply peerapi.GenerationReply
+}
+
+// survey asks all other members for their generation.
+func (m *Manager) survey(ctx context.Context) (survey, error) {
+	var s survey
+	err := m.cfg.Member.OnApply(ctx, func() { s.index, s.revision = m.cfg.Member.Applied(), m.cfg.Machine.KV.Revision() })
+	if err != nil {
+		return survey{}, err
+	}
+	isBehind := func(r peerapi.GenerationReply) bool { return !r.Unsupported && r.Applied < s.index }
+	for _, other := range m.cfg.Machine.Members.All() {
+		if other.ID == m.cfg.ID {
+			continue
+		}
+		reply, err := m.askMember(ctx, other)
+		if err == nil && isBehind(reply) { // in a busy cluster, followers are always slightly behind
+			m.cfg.Life.Sleep(ctx, minPause)
+			reply, err = m.askMember(ctx, other)
+		}
+		switch {
+		case err != nil:
+			s.missing = err
+		case isBehind(reply):
+			s.missing = fmt.Errorf("member %s has not applied entry %d yet", other.ID, s.index)
+		default:
+			s.peers = append(s.peers, peer{other, reply})
+		}
+	}
+	return s, nil
 }
 
 // askMember asks a member for its generation, trying its URLs in order.

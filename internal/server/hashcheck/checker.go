@@ -55,6 +55,11 @@ type Config struct {
 	// SetDiverged records whether this member's data differs from the majority's. While it does, the member stops
 	// serving clients. SetDiverged must not block.
 	SetDiverged func(bool)
+	// HasGeneration reports whether the member knows its generation. Until then, nothing shows that it started with
+	// the same data as the other members, so it must not adopt their digest.
+	HasGeneration func() bool
+	// Disputed is called when another member reports that this member's keys differ from its own. It must not block.
+	Disputed func()
 	// ReadError converts an error from the KV store into the error to return. It stops the member if
 	// the storage is broken.
 	ReadError func(error) error
@@ -88,7 +93,8 @@ type Checker struct {
 	cfg Config
 
 	outvoted chan struct{}
-	equality atomic.Pointer[Equality]
+	equality atomic.Pointer[Equality] // the result of comparing digests
+	dispute  atomic.Pointer[Dispute]
 
 	mu      sync.Mutex // orders the conclusions of concurrent comparisons
 	verdict verdict
@@ -98,6 +104,7 @@ type Checker struct {
 func New(cfg Config) *Checker {
 	c := &Checker{cfg: cfg, outvoted: make(chan struct{}, 1)}
 	c.equality.Store(&Equality{})
+	c.dispute.Store(&Dispute{})
 	return c
 }
 

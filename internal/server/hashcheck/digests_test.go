@@ -108,7 +108,7 @@ func TestAgree(t *testing.T) {
 					all,
 					New(
 						Config{ID: base.MemberID(id), Members: members, Peers: peers, Member: m, Digests: &m.Digests,
-							RequestTimeout: time.Hour, RequestCheckpoint: func() {},
+							RequestTimeout: time.Hour, RequestCheckpoint: func() {}, HasGeneration: func() bool { return true },
 							SetDiverged: func(bool) {}, Clock: clock.Real{}, Life: life, Logger: zap.NewNop()},
 					),
 				)

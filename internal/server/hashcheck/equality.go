@@ -1,6 +1,7 @@
 package hashcheck
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -29,8 +30,32 @@ type Equality struct {
 	tied bool // members differ, and no majority was found for or against this member's data
 }
 
-// Equality returns the last result of CompareDigests.
-func (c *Checker) Equality() Equality { return *c.equality.Load() }
+// Equality returns the last result of CompareDigests, combined with the last call of SetDispute.
+func (c *Checker) Equality() Equality {
+	e, d := *c.equality.Load(), c.dispute.Load()
+	if len(d.Different) == 0 {
+		return e
+	}
+	different := slices.Concat(e.Different, d.Different)
+	slices.Sort(different)
+	return Equality{Different: slices.Compact(different), Outvoted: e.Outvoted || d.Outvoted}
+}
+
+// A Dispute is a difference in the keys that the members had before their digests began. Digests cannot show such a
+// difference; package generation finds it.
+type Dispute struct {
+	Different []base.MemberID // the members whose keys differ from this member's
+	Outvoted  bool            // one of them has the keys of a majority of the voters
+}
+
+// SetDispute records a dispute, or the end of one, and withdraws this member while it is outvoted. It starts no
+// repair, because the member's files may be all that is left of another history.
+func (c *Checker) SetDispute(d Dispute) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dispute.Store(&d)
+	c.cfg.SetDiverged(c.Equality().Outvoted)
+}
 
 // Outvoted returns a channel that is signaled after each comparison that leaves this member outvoted.
 func (c *Checker) Outvoted() <-chan struct{} { return c.outvoted }
@@ -75,8 +100,13 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 	if err != nil {
 		return // the member is stopping
 	}
+	if slices.ContainsFunc(peers, func(p peerDigests) bool { return slices.Contains(p.reply.Disputed, c.cfg.ID) }) {
+		c.cfg.Disputed()
+	}
 	if !own.Known {
-		c.beginDigests(ctx, own, peers)
+		if c.cfg.HasGeneration() {
+			c.beginDigests(ctx, own, peers)
+		}
 		return
 	}
 	for _, p := range peers {
@@ -101,7 +131,7 @@ func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.verdict = c.verdict.revise(c.cfg.ID, own, peers, c.cfg.Members.Voters())
-	last := c.Equality()
+	last := c.equality.Load()
 	next := Equality{Index: last.Index, Time: last.Time, Outvoted: c.verdict.outvoted}
 	equal := []base.MemberID{c.cfg.ID}
 	var equalAt base.Index
@@ -134,7 +164,7 @@ func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
 			zap.Stringers("different-member-ids", next.Different))
 	}
 	c.equality.Store(&next)
-	c.cfg.SetDiverged(next.Outvoted)
+	c.cfg.SetDiverged(next.Outvoted || c.dispute.Load().Outvoted)
 	if next.Outvoted {
 		lifecycle.Signal(c.outvoted)
 	}
@@ -156,6 +186,35 @@ func (c *Checker) ConfirmData(ctx context.Context, without base.MemberID, bytes 
 
 // slowestHash is the lowest HashKV throughput, in bytes per second, that ConfirmData's timeout allows for.
 const slowestHash = 4 << 20
+
+// SameKeys hashes the keys up to a revision here and on the given members, and reports for each member whether the
+// hashes are equal. A member is left out if its hash cannot be compared, for example because it does not respond or
+// has another compaction revision. The bytes argument is the size of the store, as for ConfirmData.
+func (c *Checker) SameKeys(ctx context.Context, with []membership.Member, rev, bytes int64) map[base.MemberID]bool {
+	v := c.cfg.KV.View()
+	compacted := v.CompactRevision()
+	v.Release()
+	if rev == compacted {
+		// Only members that applied this compaction themselves have its hash, which they would return instead.
+		rev = 0
+	}
+	// All members begin at the same time, so that a compaction is unlikely to come between them.
+	timeout := c.cfg.RequestTimeout + time.Duration(bytes/slowestHash)*time.Second
+	got := make(chan peerHash, len(with))
+	for _, m := range with {
+		go func() { got <- c.askMember(ctx, m, rev, timeout) }()
+	}
+	own, _, err := c.cfg.KV.HashKV(ctx, rev)
+	same := map[base.MemberID]bool{}
+	for range with {
+		p := <-got
+		if err != nil || !sameCompaction(own, p) || cmp.Or(rev, p.reply.Revision) != own.Revision {
+			continue
+		}
+		same[p.id] = p.reply.Hash == own.Hash
+	}
+	return same
+}
 
 // confirm returns as soon as a majority has the hash, so a frozen member does not delay it.
 func (c *Checker) confirm(ctx context.Context, own mvcc.KVHash, without base.MemberID, bytes int64) error {

@@ -25,7 +25,7 @@ func (c *Checker) Digests(ctx context.Context) (peerapi.DigestReply, error) {
 	if err := c.cfg.Member.OnApply(ctx, func() { r = c.cfg.Digests.Reply() }); err != nil {
 		return peerapi.DigestReply{}, err // the function may still run
 	}
-	r.Outvoted = c.Equality().Outvoted
+	r.Outvoted, r.Disputed = c.Equality().Outvoted, c.dispute.Load().Different
 	return r, nil
 }
 

@@ -1,6 +1,8 @@
 package health
 
 import (
+	"cmp"
+
 	"go.uber.org/zap"
 
 	"keelson/internal/base"
@@ -21,7 +23,8 @@ func (m *Monitor) Unfit() string {
 	case c.Withdrawn:
 		return c.Cause.String() + "; clients are sent to the other members"
 	case c.Cause == replica.Healthy:
-		return m.Problem(base.ProblemDiskFull) // the replica learns of it with its next tick
+		// The replica learns of a full disk with its next tick.
+		return cmp.Or(m.Problem(base.ProblemDiskFull), m.Problem(base.ProblemOtherKeys))
 	}
 	return c.Cause.String()
 }
@@ -83,6 +86,14 @@ func (m *Monitor) reportCondition(last, now replica.Condition) {
 	default:
 		m.cfg.Logger.Warn("this member is not ready", zap.Stringer("reason", now.Cause),
 			zap.Bool("accepts-clients", !now.Withdrawn))
+	}
+}
+
+// ReportOtherKeys records why this member's keys cannot be trusted, which makes it unfit. An empty text clears the
+// problem.
+func (m *Monitor) ReportOtherKeys(text string) {
+	if m.SetProblem(base.ProblemOtherKeys, text) {
+		m.ConditionChanged()
 	}
 }
 

@@ -149,6 +149,10 @@ func newServerMetrics(f families) ServerMetrics {
 				"keelson_server_waits_for_majority",
 				"1 while there has been no leader for more than three election timeouts, else 0.",
 			),
+			"other_keys": f.gauge("keelson_server_other_keys",
+				"1 while this member is not ready because its keys may belong to another history, else 0."),
+			"other_generation": f.gauge("keelson_server_other_generation",
+				"1 while this member has a leader although a peer belongs to another generation, else 0."),
 			"disk_slow": f.gauge(
 				"keelson_server_disk_slow",
 				"1 while a sync of the raft log takes 100 ms or more on average, else 0.",

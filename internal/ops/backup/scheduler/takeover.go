@@ -16,7 +16,7 @@ import (
 )
 
 var errNoGeneration = errors.New("the backups are waiting for the cluster to get a generation ID, " +
-	"which needs every voting member to be reachable")
+	"which needs every member, including learners, to be reachable and to have the same keys")
 
 // known is a position that is in this member's history.
 type known struct {
