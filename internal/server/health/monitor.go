@@ -134,11 +134,13 @@ func (m *Monitor) Run() {
 		if m.cfg.Leader.Known() {
 			missed = 0
 			m.SetProblem(base.ProblemNoMajority, "")
+			m.cfg.Guard.Run("health", m.reportOtherGenerations)
 			continue
 		}
 		missed++
 		if missed >= leaderlessPolls {
 			m.endStreams()
+			m.SetProblem(base.ProblemOtherGeneration, "") // reportNoLeader names the generations
 			m.cfg.Guard.Run("health", m.reportNoLeader)
 		}
 	}
@@ -229,6 +231,19 @@ func (m *Monitor) reportNoLeader() {
 	}
 	if others != "" {
 		lifecycle.Signal(m.otherGeneration)
+	}
+}
+
+// reportOtherGenerations reports the peers of another generation while there is a leader. The member stays ready,
+// because it cannot tell whether those peers are shut out, or whether an etcd leader replicates to both sides.
+func (m *Monitor) reportOtherGenerations() {
+	text := m.otherGenerations(m.cfg.Members.All())
+	if text != "" {
+		text = "if the leader runs etcd, it replicates to members with different data: " + text
+	}
+	changed := m.SetProblem(base.ProblemOtherGeneration, text)
+	if changed && text != "" {
+		m.cfg.Logger.Warn(text)
 	}
 }
 

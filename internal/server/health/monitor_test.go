@@ -1,6 +1,7 @@
 package health
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -110,5 +111,26 @@ func TestMissingMajority(t *testing.T) {
 	const want = "waiting for a majority: 1 of 3 voting members are connected, missing: b (2001), 2002"
 	if got := m.ProblemTexts(); len(got) != 1 || got[0] != want {
 		t.Errorf("problems = %q, want %q", got, want)
+	}
+}
+
+// stray is a fake Generations in which one member, or none if the ID is 0, belongs to another generation.
+type stray base.MemberID
+
+func (s stray) OtherGeneration(id base.MemberID) (string, bool) { return "B", id == base.MemberID(s) }
+func (stray) OwnGeneration() (string, string)                   { return "A", "choose" }
+
+// TestOtherGenerationWithLeader checks that a member with a leader reports a peer of another generation.
+func TestOtherGenerationWithLeader(t *testing.T) {
+	members := membership.NewStore(1)
+	members.Apply(raftpb.ConfChangeAddNode, membership.Change{Member: membership.Member{ID: 2, Name: "b"}})
+	m := New(Config{Members: members, Metrics: &disk{problems: map[string]bool{}}, Logger: zap.NewNop()})
+	for _, peer := range []stray{2, 0} {
+		m.cfg.Generations = peer
+		m.reportOtherGenerations()
+		got := strings.Join(m.ProblemTexts(), "")
+		if want := peer != 0; strings.Contains(got, "b (2) belongs to B") != want {
+			t.Errorf("problems = %q, want them to name the other generation: %v", got, want)
+		}
 	}
 }
