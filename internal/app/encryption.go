@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -61,11 +62,13 @@ func (rc *recoverer) checkKeyringNotLost(r *recovered) error {
 	if encrypted == "" {
 		return nil
 	}
-	return fmt.Errorf("the files in %s are encrypted, but %s is missing and no checkpoint has a copy of it; "+
+	return fmt.Errorf("the files in %s are encrypted, but %s %w; "+
 		"bring back the keyring and the checkpoints; if they are gone, remove this member from the cluster and add it "+
 		"again with an empty data directory, or restore from a backup if it is the only one",
-		encrypted, path.Join(r.memberDir, keyring.FileName))
+		encrypted, path.Join(r.memberDir, keyring.FileName), errNoKeyring)
 }
+
+var errNoKeyring = errors.New("is missing and no checkpoint has a copy of it")
 
 // usesDataKey reports whether a result of KeyUses includes a key other than 0, which stands for plaintext.
 func usesDataKey[Use any](uses map[uint32]Use) bool {

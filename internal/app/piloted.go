@@ -70,7 +70,7 @@ func asHalt(err error) error {
 		halt.Kind, halt.Err = autopilot.LostLog, errors.New(lost.Reason)
 	case isLost:
 		halt.Err = fmt.Errorf("%s. This disk may have the only copy of acknowledged writes", lost.Reason)
-	case errors.Is(err, errOutlived), errors.Is(err, errNoRaftLog):
+	case errors.Is(err, errOutlived), errors.Is(err, errNoRaftLog), errors.Is(err, errNoKeyring):
 	default:
 		return err
 	}

@@ -196,10 +196,10 @@ func (p *Pilot) whyUnrecoverable(o *outlook) string {
 		return ""
 	}
 	_, err := planRecovery(o.survivors, nil, o.now)
-	if err == nil || err.Kind != control.Rejected {
-		return ""
+	if p.examineErr != nil || err != nil && err.Kind == control.Rejected {
+		return p.whyHalted(o.survey)
 	}
-	return p.whyHalted(o.survey)
+	return ""
 }
 
 // examine publishes the report on this survivor's data. Without a leader the data does not change, so it is read only
