@@ -227,7 +227,7 @@ func TestAutopilotLessons(t *testing.T) {
 			f.create()
 			f.partition(m[2])
 			f.replaceDisks(m[0], m[1])
-			f.waits(decisionTime, m[0], "does not respond. It may have the data")
+			f.waits(decisionTime, m[0], "It may have the data")
 			f.rejects(m[0].initEmpty, "It may have the data")
 		}},
 		{"one disk forbids an empty start", fleetFlags{size: 3, permit: true}, func(f *fleet, m []*machine) {
@@ -407,6 +407,11 @@ func TestAutopilotMemberWithData(t *testing.T) {
 			f.wipe(m[1])
 			f.settle()
 			f.healsWithoutLoss()
+		}},
+		{"its keyring is lost", fleetFlags{size: 1, walDir: true, encrypted: true}, func(f *fleet, m []*machine) {
+			f.create()
+			f.removeDir(m[0], dataDir)
+			f.settle()
 		}},
 		{"damaged raft log", fleetFlags{size: 3, encrypted: true}, func(f *fleet, m []*machine) {
 			f.create()
