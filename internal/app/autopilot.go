@@ -82,6 +82,10 @@ func NewAutopilot(cfg config.Config, machine Machine) (*Autopilot, error) {
 		c.PeerURLs = cfg.Advertise.Peer.Strings()
 	}
 	if name := cfg.Auth.File; name != "" {
+		c.CheckUsers = func() error {
+			_, err := authfile.Load(out.FS, name)
+			return err
+		}
 		c.IsRoot = func(who autopilot.Credentials) bool {
 			file, err := authfile.Load(out.FS, name)
 			return err == nil && file.IsRoot(who.User, who.Password, who.CommonName)
@@ -98,7 +102,7 @@ func NewAutopilot(cfg config.Config, machine Machine) (*Autopilot, error) {
 		Version: config.Version, Clock: out.Clock, Logger: out.Logger,
 		DialTimeout: dialTimeout(&cfg), DialContext: dial, TLS: out.toPeers(),
 	})
-	c.HTTP = a.client.RoundTripper()
+	c.HTTP, c.CloseIdle = a.client.RoundTripper(), a.client.CloseIdle
 	a.pilot = autopilot.New(c)
 	return a, nil
 }

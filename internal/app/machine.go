@@ -7,7 +7,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"keelson/internal/base/safetext"
 	"keelson/internal/config"
 	"keelson/internal/frontend/httpserver"
 	"keelson/internal/ops/autopilot"
@@ -115,13 +114,23 @@ func (n *Node) withCommands(pages http.Handler) http.Handler {
 		pages = http.NotFoundHandler()
 	}
 	commands := n.out.Metrics.Guard.Handler("http", commandHandler(n.cfg, f.pilot))
-	return route(control.Prefix, commands, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return route(control.Prefix, commands, n.withWaitingReason(pages))
+}
+
+// withWaitingReason makes /readyz fail at once while autopilot keeps clients out. The usual checks would take seconds to
+// find that there is no leader, and would log an error for every probe.
+func (n *Node) withWaitingReason(pages http.Handler) http.Handler {
+	if n.out.flight == nil {
+		return pages
+	}
+	waiting := startingPage(n.member.whyNotAdmitted)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/readyz" && n.member.awaitsAdmission() {
-			// etcdctl shows this header when its connection is rejected.
-			w.Header().Set(config.StorageProblemHeader, safetext.Escape(n.member.whyNotAdmitted()))
+			waiting(w, r)
+			return
 		}
 		pages.ServeHTTP(w, r)
-	}))
+	})
 }
 
 // commandHandler returns the handler for the requests of `etcdctl cluster`. As for gRPC, a certificate names a user only

@@ -236,7 +236,8 @@ func (n *Node) serveEarly() {
 	n.peerFronts = n.servePeers(route(hosted.RelayPath, relay, n.member.PeerHandler()))
 	conns := httpserver.NewConns(metricsConns).EvictBusy(n.out.Clock)
 	for _, b := range n.metrics {
-		n.front(b, conns, httpserver.NewMetricsHandler(pages), nil, n.tls.forMetrics(b, n.cfg.ClientTLS))
+		handler := n.withWaitingReason(httpserver.NewMetricsHandler(pages))
+		n.front(b, conns, handler, nil, n.tls.forMetrics(b, n.cfg.ClientTLS))
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"keelson/internal/base"
@@ -95,7 +96,25 @@ func (p *piloted) Info() autopilot.Info {
 		Applied: s.Applied(), Members: r.machine.Members.All(), Leader: leader,
 		Ready: isClosed(s.Ready()), Admits: !p.m.awaitsAdmission() && p.m.Closed.Check(nil) == nil,
 		Auth: r.machine.Auth.View().Enabled(), Revision: r.machine.KV.PublishedRevision(),
+		Problem: p.problem(),
 	}
+}
+
+// problem returns the first reason why the member rejects requests, other than autopilot itself.
+func (p *piloted) problem() string {
+	for _, reason := range p.m.Closed.Active() {
+		if reason.Name != closureName {
+			return reason.Text
+		}
+	}
+	if alarms := p.m.Server.Alarms(); len(alarms) > 0 {
+		return fmt.Sprintf("the %s alarm is raised, so writes are rejected; see etcdctl alarm list",
+			etcdserverpb.AlarmType(alarms[0].Kind))
+	}
+	if unfit := p.m.Server.Health.Unfit(); unfit != "" {
+		return fmt.Sprintf("%s cannot do its job: %s", p.m.cfg.Name, unfit)
+	}
+	return ""
 }
 
 func isClosed(c <-chan struct{}) bool {
@@ -174,6 +193,9 @@ func (p *piloted) Apply(ctx context.Context, term base.Term, members []membershi
 	return s.Cluster.Decide(ctx, d)
 }
 
+// closureName is the name of the check in /readyz that fails while autopilot keeps clients out.
+const closureName = "autopilot"
+
 var errNotAdmitted = errs.New(errs.Unavailable, "etcdserver: this member does not serve clients yet")
 
 // closeUntilVoter keeps clients out of a member under autopilot while awaitsAdmission is true.
@@ -182,8 +204,9 @@ func (m *Member) closeUntilVoter() {
 	if f == nil {
 		return
 	}
+	m.Server.Cluster.LimitRemovals(f.pilot.CheckRemoval)
 	m.Closed.Add(closure.Reason{
-		Name: "autopilot",
+		Name: closureName,
 		Err: func() error {
 			if m.awaitsAdmission() {
 				return errNotAdmitted

@@ -62,7 +62,7 @@ func clusterWidth(c *ctl) int { return min(c.width(), 80) }
 
 // paragraph escapes and wraps a text that came from a member.
 func paragraph(prefix, text string, width int) string {
-	return texttable.Wrap(prefix, safetext.Escape(text), width)
+	return texttable.Wrap(prefix, safetext.Escape(strings.ReplaceAll(text, "\n", " ")), width)
 }
 
 // escapedJSON encodes v without the control characters that JSON allows in a string.

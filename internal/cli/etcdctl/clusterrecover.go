@@ -12,8 +12,8 @@ import (
 )
 
 type recoverFlags struct {
-	yes, dryRun bool
-	identity    string
+	yes, dryRun, ignoreBackups bool
+	identity                   string
 }
 
 func clusterRecoverCommand(c *ctl) *cobra.Command {
@@ -29,6 +29,7 @@ and asks first. All peers must be running.
 	fs := cmd.Flags()
 	fs.BoolVar(&f.yes, "yes", false, "Do not ask for confirmation")
 	fs.BoolVar(&f.dryRun, "dry-run", false, "Show the plan without carrying it out")
+	fs.BoolVar(&f.ignoreBackups, "ignore-backups", false, "Use a surviving disk even if the backups are or may be newer")
 	fs.StringVar(&f.identity, "identity", "", identityHelp)
 	return cmd
 }
@@ -39,8 +40,9 @@ func (f *recoverFlags) run(c *ctl, cmd *cobra.Command) error {
 		return err
 	}
 	var plan control.Plan
+	request := control.Recover{Identity: o.identity, IgnoreBackups: f.ignoreBackups}
 	err = o.submit(context.Background(), func(ctx context.Context, endpoint string) error {
-		return o.post(ctx, endpoint, control.RecoverPath, control.Recover{Identity: o.identity}, &plan)
+		return o.post(ctx, endpoint, control.RecoverPath, request, &plan)
 	}, false)
 	if err != nil {
 		return err
@@ -61,7 +63,7 @@ func (f *recoverFlags) run(c *ctl, cmd *cobra.Command) error {
 	accepted := &control.Accepted{}
 	confirmed := control.Plan{Accepted: accepted}
 	err = o.carryOut(func(ctx context.Context, endpoint string) error {
-		request := control.Recover{Confirm: plan.Token, Identity: o.identity}
+		request.Confirm = plan.Token
 		return o.post(ctx, endpoint, control.RecoverPath, request, &confirmed)
 	}, accepted, plan.Warnings)
 	if err != nil {

@@ -153,6 +153,9 @@ func (t *Transport) SnapshotFormat(id base.MemberID) string {
 // deadline.
 func (t *Transport) RoundTripper() http.RoundTripper { return identified{t, t.requests} }
 
+// CloseIdle closes the idle connections of RoundTripper.
+func (t *Transport) CloseIdle() { t.requests.closeIdle() }
+
 // reportRemoved reports once that this member was removed.
 func (t *Transport) reportRemoved(by base.MemberID) {
 	t.removed.Do(func() {

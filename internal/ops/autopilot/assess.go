@@ -1,6 +1,7 @@
 package autopilot
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -56,7 +57,10 @@ func (s *survey) survivors() ([]*status, *control.Error) {
 	}
 	var holders []*status
 	for _, r := range s.listed() {
-		if !r.status.Empty {
+		if r.status.Misconfigured != "" {
+			return nil, rejected("%s cannot serve a new cluster: %s", r.status.title(), r.status.Misconfigured)
+		}
+		if !s.isLost(r.status) {
 			holders = append(holders, r.status)
 		}
 	}
@@ -87,6 +91,13 @@ func (s *survey) survivors() ([]*status, *control.Error) {
 	return holders, nil
 }
 
+// isLost reports whether a peer has nothing to contribute to a recovery, because it is empty or another peer has the
+// data of the cluster that replaced its own.
+func (s *survey) isLost(st *status) bool {
+	succeeds := func(r response) bool { return r.status != nil && !r.status.Closed && r.status.succeeds(&st.Identity) }
+	return st.Empty || st.Replaced && slices.ContainsFunc(s.listed(), succeeds)
+}
+
 // hasLostQuorum reports whether so many voters of a peer's cluster have an empty peer at their address that the rest
 // are no quorum. A member goes on believing in its leader for an election timeout or two after that.
 func (s *survey) hasLostQuorum(st *status) bool {
@@ -108,7 +119,7 @@ func (s *survey) hasLostQuorum(st *status) bool {
 // respond may have the data, and may even be serving it on the other side of a partition.
 func (s *survey) checkAllRespond() *control.Error {
 	if s.self.List == nil {
-		return rejected("the list of peers cannot be read")
+		return rejected("%s", cmp.Or(s.self.Reason, "the list of peers cannot be read"))
 	}
 	empty := len(s.statuses(func(st *status) bool { return st.Empty }))
 	for _, r := range s.listed() {
@@ -173,11 +184,15 @@ func planRecovery(survivors []*status, backups *backupView, now time.Time) (*los
 		if st.Report == nil || st.Report.Member != st.Member.String() {
 			return nil, notYet("the cluster has lost its quorum, and %s is examining its data", st.title())
 		}
-		reports = append(reports, *st.Report)
+		report := *st.Report
+		if st.Replaced && report.Data == lostquorum.Whole {
+			report.Data, report.Log = lostquorum.Rebuilt, false // It may not start, and it lacks acknowledged writes.
+		}
+		reports = append(reports, report)
 	}
-	plan, err := lostquorum.Make(reports, lostquorum.Options{Now: now})
+	plan, err := lostquorum.Make(reports, lostquorum.Options{Now: now, AcceptOldData: true})
 	if err == nil && backups != nil && backups.catalog != nil {
-		o := lostquorum.Options{Now: now, MinRevision: backups.catalog.StartRevision(now)}
+		o := lostquorum.Options{Now: now, AcceptOldData: true, MinRevision: backups.catalog.StartRevision(now)}
 		if backups.latestErr == nil {
 			latest := backups.latest
 			o.Backup = &lostquorum.Backup{Generation: latest.Generation, Revision: latest.Revision, Index: latest.Index}
@@ -202,7 +217,7 @@ func (s *survey) unaccounted(plan *lostquorum.Plan) []string {
 		i := slices.IndexFunc(s.listed(), func(r response) bool { return r.status.Member == m.ID })
 		if i < 0 {
 			i = slices.IndexFunc(s.listed(), func(r response) bool {
-				return r.status.Empty && (slices.Contains(m.PeerURLs, r.url) || overlap(m.PeerURLs, r.status.URLs))
+				return s.isLost(r.status) && (slices.Contains(m.PeerURLs, r.url) || overlap(m.PeerURLs, r.status.URLs))
 			})
 		}
 		switch {
@@ -229,6 +244,9 @@ type outlook struct {
 // automatic returns the order that the policy calls for. If none is due, it returns why the peers wait.
 func (o *outlook) automatic() (*order, string) {
 	found := emptyPeers(len(o.list)-len(o.survivors), len(o.list))
+	if i := slices.IndexFunc(o.survivors, func(st *status) bool { return !st.Running }); i >= 0 {
+		found = fmt.Sprintf("%s cannot run with its files (see its log)", o.survivors[i].title())
+	}
 	if len(o.survivors) > 0 {
 		found = "the cluster has lost its quorum: " + found
 	}
@@ -270,7 +288,10 @@ func (o *outlook) restoreAutomatically(found string) (*order, string) {
 	}
 	return &order{
 		action: Restore, backup: &backupSource{b.repository, b.latest.Point},
-		request: request{Founder: o.listed()[0].status.Run, MinRevision: b.catalog.StartRevision(o.now)},
+		request: request{
+			Founder: o.listed()[0].status.Run, MinRevision: b.catalog.StartRevision(o.now),
+			Ancestors: b.ancestry(b.latest.Generation),
+		},
 	}, ""
 }
 
@@ -288,6 +309,10 @@ func (o *outlook) recoverAutomatically(found string) (*order, string) {
 	switch {
 	case len(missing) > 0:
 		return wait("the voter %s is not in --peers, so it may still have its data", missing[0])
+	case plan.Survivor.Removed:
+		return wait("the newest data is that of %s, which had been removed from the cluster", plan.Survivor.Name)
+	case slices.ContainsFunc(o.survivors, isReplaced):
+		return wait("the surviving disks belong to a cluster that was replaced, so they are out of date")
 	case len(plan.Differ) > 0:
 		return wait("the data of %s differs from the other survivors'", plan.Differ[0])
 	case b.exist() && b.latestErr != nil:
@@ -302,6 +327,8 @@ func (o *outlook) recoverAutomatically(found string) (*order, string) {
 	}
 	return recoveryOrder(plan, o.survivors, b), ""
 }
+
+func isReplaced(st *status) bool { return st.Replaced }
 
 // checkRecovery returns why the policy does not allow a recovery now, or "" if it does.
 func (o *outlook) checkRecovery() string {
@@ -327,6 +354,7 @@ func recoveryOrder(plan *lostquorum.Plan, survivors []*status, b *backupView) *o
 	for _, st := range survivors {
 		if st.Member == plan.Survivor.ID {
 			o.Founder, o.Former = st.Run, st.Cluster
+			o.Ancestors = newAncestry(append([]base.GenerationID{plan.Lineage.ID, plan.Lineage.Parent}, st.Ancestors...))
 		}
 	}
 	o.Parent, o.Term, o.Index = plan.Lineage.ID, plan.Survivor.Term, plan.Survivor.Index
@@ -334,6 +362,16 @@ func recoveryOrder(plan *lostquorum.Plan, survivors []*status, b *backupView) *o
 		o.backup = &backupSource{b.repository, b.latest.Point}
 	}
 	return o
+}
+
+// newAncestry returns a value for Identity.Ancestors, without unknown and repeated generations.
+func newAncestry(ids []base.GenerationID) (ancestors []base.GenerationID) {
+	for _, id := range ids {
+		if id != 0 && !slices.Contains(ancestors, id) && len(ancestors) < maxAncestors {
+			ancestors = append(ancestors, id)
+		}
+	}
+	return ancestors
 }
 
 // request is the part of an order that a peer publishes. If the founder is another peer, that peer recovers the
@@ -352,6 +390,8 @@ type request struct {
 	Parent base.GenerationID `json:"parent,omitzero"`
 	Term   base.Term         `json:"term,omitzero"`
 	Index  base.Index        `json:"index,omitzero"`
+	// Ancestors becomes the new cluster's Identity.Ancestors.
+	Ancestors []base.GenerationID `json:"ancestors,omitempty"`
 }
 
 // failure says why an order was not carried out.

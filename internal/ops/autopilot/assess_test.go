@@ -9,6 +9,7 @@ import (
 	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/ops/backup"
 	"keelson/internal/ops/lostquorum"
+	"keelson/internal/state/membership"
 )
 
 func TestSurvivors(t *testing.T) {
@@ -38,6 +39,10 @@ func TestSurvivors(t *testing.T) {
 		}, "is not in --peers"},
 		{"unreadable files", "eee", on("c", func(st *status) { st.Empty = false }), "files that it cannot use"},
 		{"two clusters", "deX", on("c", leaderless), "has the data of cluster 1, generation"},
+		{"a replaced cluster and its successor", "ddX", all(on("ab", outdated), on("c", successor, leaderless, pair)),
+			"1 survivors"},
+		{"a replaced cluster alone", "dde", on("ab", outdated), "2 survivors"},
+		{"a bad users file", "eee", on("c", func(st *status) { st.Misconfigured = "no root" }), "new cluster: no root"},
 		{"an unlisted member responds", "dee|d.", nil, "d:2380 is the address of a member and responds"},
 		{"an unlisted member runs etcd", "dee|..", unmanaged('d'), "d:2380 is the address of a member and responds"},
 	} {
@@ -124,7 +129,7 @@ func TestAutomatic(t *testing.T) {
 		{"no report yet", "deede", func(o *outlook) { o.peer('d').Report = nil }, "is examining its data"},
 		{"another member's report", "dee", report('a', func(r *lostquorum.Report) { r.Member = "2" }), "is examining"},
 		{"a stopped majority", "dde", asIs, "the data of a majority is intact"},
-		{"a removed survivor", "dee", report('a', func(r *lostquorum.Report) { r.Removed = true }), "was removed"},
+		{"a removed survivor", "dee", report('a', func(r *lostquorum.Report) { r.Removed = true }), "had been removed from the cluster"},
 		{"an unlisted voter", "dee|..", asIs, "the voter d is not in --peers"},
 		{"an unlisted learner", "dee|,", asIs, "recover on a"},
 		{"one empty peer for two voters", "dee|.", func(o *outlook) {
@@ -159,5 +164,52 @@ func TestAutomatic(t *testing.T) {
 		if due != nil && due.action != Bootstrap && o.backups.exist() && due.MinRevision <= 50 {
 			t.Errorf("%s: the cluster may start at revision %d, want one above the backups'", c.name, due.MinRevision)
 		}
+	}
+}
+
+func outdated(st *status) { st.Replaced, st.Running = true, false }
+
+// pair gives the cluster of an X a second voter, which has run at the address of the peer a.
+func pair(st *status) {
+	st.Members = append(st.Members, membership.Member{ID: 99, PeerURLs: []string{urlOf(0)}, ClientURLs: []string{"x"}})
+}
+
+func TestProposeRecovery(t *testing.T) {
+	changed := func(change func(*backupView)) *backupView {
+		b := quietBackups()
+		change(b)
+		return b
+	}
+	encrypted := changed(func(b *backupView) { b.readable = false })
+	for _, c := range []struct {
+		name, picture string
+		edit          edit
+		backups       *backupView
+		ignore        bool
+		want          string
+	}{
+		{"newer backups", "dee", nil, quietBackups(), false, "created from the backup"},
+		{"ignored backups", "dee", nil, quietBackups(), true, "created from the data of a"},
+		{"no key", "dee", nil, encrypted, false, "rejected: the backups reach revision 50"},
+		{"no key, and ignored", "dee", nil, encrypted, true, "The backups are ignored"},
+		{"a wrong key", "dee", nil, changed(func(b *backupView) { b.latestErr = errors.New("foreign") }), false, "rejected"},
+		{"a silent store", "dee", nil, changed(func(b *backupView) { b.catalog = nil }), false, "rejected"},
+		{"a later generation", "dee", nil, changed(func(b *backupView) { b.latest.Generation = 2 }), false, "rejected"},
+		{"a replaced cluster", "dde", on("ab", outdated), nil, false, "All writes to its replacement are lost"},
+		{"a removed member is the newest", "dde", all(on("a", stopped), on("b", stopped, func(st *status) {
+			st.Report.Removed, st.Report.Index, st.Report.Committed = true, 20, 20
+		})), nil, false, "created from the data of b"},
+	} {
+		s := edited(c.picture, c.edit)
+		survivors, err := s.survivors()
+		var plan *control.Plan
+		if err == nil {
+			_, plan, err = s.proposeRecovery(survivors, c.backups, c.ignore, epoch)
+		}
+		if err != nil {
+			wantText(t, c.name, fmt.Sprintf("%s: %s", err.Kind, err.Message), c.want)
+			continue
+		}
+		wantText(t, c.name, fmt.Sprint(plan.Steps, plan.Warnings), c.want)
 	}
 }

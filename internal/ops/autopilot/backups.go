@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"keelson/internal/base"
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/ops/backup"
 )
@@ -57,6 +58,30 @@ func (b *backupView) exist() bool {
 // hasHeartbeat and until describe the generation of the latest backup, which must exist.
 func (b *backupView) hasHeartbeat() bool { return b.catalog.Find(b.latest.Generation).Heartbeat != nil }
 func (b *backupView) until() time.Time   { return b.catalog.Find(b.latest.Generation).Until().Time() }
+
+// newest returns the last restore point of the youngest generation that has one, even if "latest" is ambiguous.
+func (b *backupView) newest() backup.Point {
+	if b.latestErr == nil {
+		return b.latest.Point
+	}
+	var newest backup.Point
+	for _, g := range b.catalog.Generations {
+		if last, ok := g.LastChain(); ok {
+			newest = g.PointAt(last.End)
+		}
+	}
+	return newest
+}
+
+// ancestry returns a generation and its ancestors, as far as the repository knows them.
+func (b *backupView) ancestry(id base.GenerationID) []base.GenerationID {
+	ids := []base.GenerationID{id}
+	for g := b.catalog.Find(id); g != nil && g.Description != nil && len(ids) < maxAncestors; {
+		ids = append(ids, g.Description.Parent)
+		g = b.catalog.Find(g.Description.Parent)
+	}
+	return newAncestry(ids)
+}
 
 // progress returns a text that changes whenever any cluster writes to the repository.
 func progress(c *backup.Catalog) string {

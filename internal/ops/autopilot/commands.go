@@ -18,6 +18,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/ops/backup"
+	"keelson/internal/ops/lostquorum"
 	"keelson/internal/ops/restore"
 )
 
@@ -111,9 +112,7 @@ func (p *Pilot) authorizedSurvey(ctx context.Context, c Credentials) (*survey, *
 	if hasUsers || p.cfg.IsRoot != nil {
 		isRoot := func() bool { return p.cfg.IsRoot != nil && p.cfg.IsRoot(c) || hasUsers && m.IsRoot(c) }
 		if !p.checkCredentials(ctx, c, isRoot) {
-			return nil, &control.Error{
-				Kind: control.Denied, Message: "this command needs a user with the root role; pass --user or a client certificate",
-			}
+			return nil, denial(self, c)
 		}
 		return p.survey(ctx), nil
 	}
@@ -124,6 +123,18 @@ func (p *Pilot) authorizedSurvey(ctx context.Context, c Credentials) (*survey, *
 			self.Name, guarded[0].title())}
 	}
 	return s, nil
+}
+
+// denial explains why credentials were not accepted.
+func denial(self *status, c Credentials) *control.Error {
+	message := "this command needs a user with the root role; pass --user or a client certificate"
+	switch {
+	case self.Misconfigured != "":
+		message = fmt.Sprintf("%s cannot check credentials: %s", self.Name, self.Misconfigured)
+	case c.User != "":
+		message = "the user name or the password is wrong, or that user does not have the root role"
+	}
+	return &control.Error{Kind: control.Denied, Message: message}
 }
 
 func (p *Pilot) checkCredentials(ctx context.Context, c Credentials, isRoot func() bool) bool {
@@ -234,7 +245,10 @@ func (p *Pilot) initFromBackup(
 		return nil, rejected("%v", err)
 	}
 	o := &order{action: Restore, backup: &backupSource{b.repository, found.Point}, awaitQuiet: true}
-	o.MinRevision = b.catalog.StartRevision(now)
+	o.MinRevision, o.Ancestors = b.catalog.StartRevision(now), b.ancestry(found.Generation)
+	if newest := b.newest(); p.cfg.IsRoot == nil && len(req.Identity) == 0 && newest != found.Point {
+		o.unlessProtected = &newest
+	}
 	accepted, failure := p.submit(ctx, s, o, found.Warnings)
 	if failure == nil {
 		accepted.Source += " of " + found.Time.String()
@@ -287,8 +301,8 @@ func (p *Pilot) recoverCluster(ctx context.Context, s *survey, req control.Recov
 	survivors, err := s.survivors()
 	switch {
 	case err != nil && err.Kind == control.NotYet && slices.ContainsFunc(s.listed(), isSilent):
-		return nil, notYet("%s. If that machine is gone for good, take it out of --peers on the others, "+
-			"or start an empty one at its address", err.Message)
+		return nil, notYet("%s. If that machine is gone for good, start an empty one at its address, "+
+			"or change --peers on the others so that it lists 1, 3, 5 or 7 running machines", err.Message)
 	case err != nil:
 		return nil, err
 	case len(survivors) == 0:
@@ -305,7 +319,7 @@ func (p *Pilot) recoverCluster(ctx context.Context, s *survey, req control.Recov
 	if err != nil {
 		return nil, err
 	}
-	o, result, err := s.proposeRecovery(survivors, b, p.cfg.Clock.Now())
+	o, result, err := s.proposeRecovery(survivors, b, req.IgnoreBackups, p.cfg.Clock.Now())
 	switch {
 	case err != nil:
 		return nil, err
@@ -320,18 +334,30 @@ func (p *Pilot) recoverCluster(ctx context.Context, s *survey, req control.Recov
 
 func isSilent(r response) bool { return r.state == control.Silent }
 
-// proposeRecovery returns the order for a recovery that a person has asked for, and its description. What would keep an
-// automatic recovery waiting becomes a warning.
-func (s *survey) proposeRecovery(survivors []*status, b *backupView, now time.Time) (*order, *control.Plan, *control.Error) {
+// proposeRecovery returns the order for a recovery that a person has asked for, and its description. Backups that may
+// be newer but cannot be used are an error unless they are to be ignored. Whatever else would keep an automatic recovery
+// waiting becomes a warning.
+func (s *survey) proposeRecovery(
+	survivors []*status,
+	b *backupView,
+	ignoreBackups bool,
+	now time.Time,
+) (*order, *control.Plan, *control.Error) {
 	plan, err := planRecovery(survivors, b, now)
 	if err != nil {
 		return nil, nil, err
 	}
 	var warnings []string
 	warn := func(format string, args ...any) { warnings = append(warnings, fmt.Sprintf(format, args...)) }
-	if plan.Backup != nil && !b.readable {
-		warn("The backups reach revision %s and are newer than the surviving data, but they are encrypted. "+
-			"Pass --identity to use them.", humanize.Comma(plan.Backup.Revision))
+	switch doubt := b.doubtAbout(plan); {
+	case doubt != "" && !ignoreBackups:
+		return nil, nil, rejected("%s. To recover from the surviving disks anyway, add --ignore-backups", doubt)
+	case doubt != "":
+		warn("The backups are ignored: %s.", doubt)
+	case plan.Backup != nil && ignoreBackups:
+		warn("The backups are ignored, although they reach revision %s.", humanize.Comma(plan.Backup.Revision))
+	}
+	if plan.Backup != nil && ignoreBackups {
 		start := plan.NewRevision
 		plan, err = planRecovery(survivors, nil, now)
 		if err != nil {
@@ -339,14 +365,8 @@ func (s *survey) proposeRecovery(survivors []*status, b *backupView, now time.Ti
 		}
 		plan.NewRevision = start
 	}
-	switch problem := b.problem(); {
-	case problem != "":
-		warn("The backups may be newer than the surviving data: %s.", problem)
-	case b.exist() && b.latestErr != nil:
-		warn("The backups may be newer than the surviving data, but the latest one cannot be determined: %v.", b.latestErr)
-	case b.exist() && b.latest.Generation != plan.Lineage.ID:
-		warn("The latest backup, %s, belongs to another generation. If that generation replaced this one, "+
-			"the surviving data is out of date.", b.latest.Point)
+	if slices.ContainsFunc(survivors, isReplaced) {
+		warn("The surviving disks belong to a cluster that was replaced. All writes to its replacement are lost.")
 	}
 	if missing := s.unaccounted(plan); len(missing) > 0 {
 		warn("These voters are not in --peers and do not respond: %s. Make sure that they are gone for good. "+
@@ -368,6 +388,26 @@ func (s *survey) proposeRecovery(survivors []*status, b *backupView, now time.Ti
 		Warnings: warnings,
 		Token:    fmt.Sprintf("%.16x", token),
 	}, nil
+}
+
+// doubtAbout returns why the backups may be newer than the data that a plan can use, or "" if they are not.
+func (b *backupView) doubtAbout(plan *lostquorum.Plan) string {
+	switch {
+	case b.problem() != "":
+		return b.problem()
+	case !b.exist():
+		return ""
+	case b.latestErr != nil:
+		return fmt.Sprintf("the backups may be newer than the surviving data, but the latest one cannot be determined, "+
+			"perhaps because the key is wrong (%v)", b.latestErr)
+	case b.latest.Generation != plan.Lineage.ID:
+		return fmt.Sprintf("the latest backup, %s, belongs to another generation than the surviving disks, which are "+
+			"probably out of date; to restore it, empty them and run etcdctl cluster init --from-backup", b.latest.Point)
+	case plan.Backup != nil && !b.readable:
+		return fmt.Sprintf("the backups reach revision %s and are newer than the surviving data, but they are encrypted; "+
+			"pass --identity to use them", humanize.Comma(plan.Backup.Revision))
+	}
+	return ""
 }
 
 func recoverySource(o *order, survivor string) string {

@@ -39,7 +39,8 @@ func (s *survey) describe() *control.Status {
 		}
 	}
 	out.Cluster, out.Generation = live.Cluster.String(), live.Lineage.Generation
-	out.Open, out.FailureTolerance = s.isOpen(live), live.Tolerance
+	admitting := s.statuses(func(st *status) bool { return st.Admits && st.sameCluster(&live.Identity) })
+	out.Open, out.FailureTolerance = s.isOpen(live) && len(admitting) > 0, live.Tolerance
 	problem := s.firstProblem(out.Peers, live, voters)
 	switch {
 	case !out.Open:

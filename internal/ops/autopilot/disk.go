@@ -35,6 +35,13 @@ type record struct {
 	Closed bool `json:"closed,omitempty"`
 	// Former is the cluster from which the member's cluster was recovered.
 	Former base.ClusterID `json:"former,omitzero"`
+	// Ancestors is Identity.Ancestors.
+	Ancestors []base.GenerationID `json:"ancestors,omitempty"`
+	// Member and Cluster identify the member if its raft log is lost.
+	Member  base.MemberID  `json:"member,omitzero"`
+	Cluster base.ClusterID `json:"cluster,omitzero"`
+	// Replaced says how the member has learned that its cluster was replaced. It does not start while that is set.
+	Replaced string `json:"replaced,omitempty"`
 	// Address is the listed URL at which the member last found itself.
 	Address string `json:"address,omitempty"`
 	// Aside is the name under which the files are being set aside. It is stored before the first file moves, and
@@ -78,8 +85,31 @@ func (d disk) isEmpty() (bool, error) {
 	if err := errors.Join(d.dirs.CheckFinished(d.fs), d.dirs.CheckWALDir(d.fs)); err != nil {
 		return false, err
 	}
+	hasState, err := d.hasState()
+	if err != nil || hasState {
+		return false, err
+	}
+	hasLog, err := d.contains(d.dirs.WAL, isRaftLogFile)
+	return !hasLog && err == nil, err
+}
+
+// isHalfEmpty reports whether the raft log has its own directory, and only one of the two directories holds data.
+func (d disk) isHalfEmpty() bool {
+	hasState, stateErr := d.hasState()
+	hasLog, logErr := d.contains(d.dirs.WAL, isRaftLogFile)
+	return !d.dirs.WALInside() && stateErr == nil && logErr == nil && hasState != hasLog
+}
+
+// contains reports whether a directory has an entry that matches.
+func (d disk) contains(dir string, match func(name string) bool) (bool, error) {
+	names, err := d.list(dir)
+	return slices.ContainsFunc(names, match), err
+}
+
+// hasState reports whether the member's directory holds data.
+func (d disk) hasState() (bool, error) {
 	if d.dirs.Fenced(d.fs) {
-		return false, nil
+		return true, nil
 	}
 	harmless := []string{lockName, recordName, keyring.FileName, "snap", "wal"}
 	isOther := func(name string) bool { return !slices.Contains(harmless, strings.TrimSuffix(name, ".tmp")) }
@@ -90,15 +120,14 @@ func (d disk) isEmpty() (bool, error) {
 	}{
 		{d.dirs.Member, isOther},
 		{d.dirs.Checkpoints, isNotGuard},
-		{d.dirs.WAL, isRaftLogFile},
 		{path.Join(d.dirs.Member, "wal"), isRaftLogFile},
 	} {
-		names, err := d.list(check.dir)
-		if err != nil || slices.ContainsFunc(names, check.isData) {
-			return false, err
+		found, err := d.contains(check.dir, check.isData)
+		if err != nil || found {
+			return found, err
 		}
 	}
-	return true, nil
+	return false, nil
 }
 
 func isRaftLogFile(name string) bool {
@@ -115,17 +144,21 @@ func (d disk) isBlank() bool {
 	return err == nil && !slices.ContainsFunc(applied, func(index base.Index) bool { return index > 0 })
 }
 
-// identity returns what the raft log says about a member that cannot start. The result is zero if it says nothing.
-func (d disk) identity() (id Identity) {
+// identity returns what the raft log, or else the record, says about a member that cannot start. The result is zero if
+// they say nothing.
+func (d disk) identity() Identity {
 	log, _ := wal.Verify(d.fs, d.dirs.WAL, nil) // The metadata comes first, so it survives most damage.
 	member, cluster, err := wal.ParseMetadata(log.Metadata)
 	if err != nil || len(log.Metadata) == 0 {
+		rec, _ := d.read(d.dirs.Member)
+		id := Identity{Member: rec.Member, Cluster: rec.Cluster}
+		id.Lineage.ID = d.mark().Generation
 		return id
 	}
 	// Whatever else cannot be read stays unknown.
 	origin, _ := wal.ParseOrigin(log.Metadata)
 	first, _ := wal.ParseFirstRevision(log.Metadata)
-	id = Identity{Member: member, Cluster: cluster, FirstRevision: first, Origin: origin.Digest}
+	id := Identity{Member: member, Cluster: cluster, FirstRevision: first, Origin: origin.Digest}
 	id.Lineage.ID = d.mark().Generation
 	return id
 }
@@ -224,6 +257,9 @@ func (d disk) checkDamageLimit(now time.Time) error {
 
 // setAside empties the directories, and returns where the files are now. It returns "" if they held nothing.
 func (d disk) setAside(why departure, generation base.GenerationID, now time.Time) (string, error) {
+	if err := d.makeDir(d.dirs.Member); err != nil { // Only the raft log may be left.
+		return "", err
+	}
 	lock, err := d.fs.Lock(path.Join(d.dirs.Member, lockName))
 	if err != nil {
 		return "", err

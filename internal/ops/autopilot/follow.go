@@ -3,6 +3,8 @@ package autopilot
 import (
 	"fmt"
 	"slices"
+
+	"keelson/internal/state/membership"
 )
 
 // chooseCluster returns a member of the cluster that an empty peer should join. If several clusters have a leader but
@@ -95,6 +97,8 @@ func (s *survey) reasonToLeave(halt *Halt) *departure {
 		return &departure{why: "this member was removed from its cluster", superseded: true}
 	case len(ownLive) > 0 && halt.is(LostLog):
 		return &departure{why: "this member's raft log lacks entries that it had acknowledged", superseded: true}
+	case len(ownLive) > 0 && halt.is(lostDisk):
+		return &departure{why: "this member has lost one of its two directories"}
 	case len(ownLive) > 0 && halt.is(DamagedLog):
 		return &departure{why: "this member's raft log is damaged", damaged: true}
 	}
@@ -120,6 +124,44 @@ func (s *survey) hasOutlived(successor *status) bool {
 	return !s.isOpen(successor) && branch != 0 && s.self.Revision > branch
 }
 
+// reasonToStop returns why this peer's member must not run although it could, or nil if there is no such reason.
+// Stopping changes no files, so it needs less proof than leaving does.
+func (s *survey) reasonToStop() *Halt {
+	self := s.self
+	own, _ := self.member(self.Member)
+	for _, r := range s.responses {
+		other := r.status
+		switch {
+		case other == nil || other.Run == self.Run:
+		case r.seated() && other.hasReplaced(self, own):
+			return &Halt{Kind: replaced, Err: fmt.Errorf("%s has shown that %s replaced this member's cluster",
+				other.title(), other.history())}
+		case other.Running && other.Member == self.Member && other.sameCluster(&self.Identity) &&
+			slices.Contains(own.PeerURLs, r.url) && !s.respondsAt(self, own.PeerURLs):
+			return &Halt{Err: fmt.Errorf("its data directory is a copy, and the original runs at %s", address(r.url))}
+		}
+	}
+	return nil
+}
+
+// hasReplaced reports whether this peer's cluster has taken over from the given member's, on that member's own machine.
+// That is the case if it is a successor that has opened, and in which that machine has run as a voter. If enough disks
+// of the earlier cluster return, they could elect a leader and serve data that is out of date.
+func (st *status) hasReplaced(earlier *status, m membership.Member) bool {
+	urls := slices.Concat(m.PeerURLs, earlier.URLs, []string{earlier.Address})
+	ranThere := func(v membership.Member) bool {
+		return !v.IsLearner && len(v.ClientURLs) > 0 && overlap(v.PeerURLs, urls)
+	}
+	return !st.Closed && st.succeeds(&earlier.Identity) && slices.ContainsFunc(st.Members, ranThere)
+}
+
+// respondsAt reports whether a peer has responded at one of the URLs.
+func (s *survey) respondsAt(st *status, urls []string) bool {
+	return slices.ContainsFunc(s.responses, func(r response) bool {
+		return r.status != nil && r.status.Run == st.Run && slices.Contains(urls, r.url)
+	})
+}
+
 // stranger describes a listed peer that has the data of another cluster than this peer's. It returns "" if there is
 // no such peer.
 func (s *survey) stranger() string {
@@ -131,6 +173,19 @@ func (s *survey) stranger() string {
 		return fmt.Sprintf("%s has the data of %s, but %s has the data of %s. Nothing was changed; "+
 			"where the data is not wanted, stop the member, move its data directory away and start it again",
 			s.self.title(), s.self.history(), st.title(), st.history())
+	}
+	return ""
+}
+
+// forgotten explains why this member hears from no leader, if a leader of its cluster has never heard of it. It returns
+// "" otherwise.
+func (s *survey) forgotten() string {
+	for _, st := range s.fellows(func(st *status) bool { return st.hasLeader() && st.Leader == st.Member && st.Ready }) {
+		if _, known := st.member(s.self.Member); !known && !st.AskerRemoved {
+			return fmt.Sprintf("the leader, %s, has never heard of this member, so the other disks were probably rolled "+
+				"back, and this one may have the only current data. To keep that data, empty the other members and run "+
+				"etcdctl cluster recover; to give it up, move this member's data directory away", st.title())
+		}
 	}
 	return ""
 }

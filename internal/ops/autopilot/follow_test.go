@@ -3,6 +3,7 @@ package autopilot
 import (
 	"testing"
 
+	"keelson/internal/base"
 	"keelson/internal/state/membership"
 )
 
@@ -123,5 +124,38 @@ func TestReasonToLeave(t *testing.T) {
 			got = "kept: " + why.why
 		}
 		wantText(t, c.name, got, c.want)
+	}
+}
+
+func TestReasonToStop(t *testing.T) {
+	neverRan := func(st *status) { st.Members[1].ClientURLs = nil }
+	copyOf := func(id base.MemberID) func(*status) { return func(st *status) { st.Member = id } }
+	for _, c := range []struct {
+		name, picture string
+		edit          edit
+		want          string
+	}{
+		{"healthy", "Lff", nil, "runs"},
+		{"a successor has run here", "LfX", on("c", successor, leaderless, pair), "replaced this member's cluster"},
+		{"the successor never opened", "LfX", on("c", successor, pair, closed), "runs"},
+		{"the successor has only listed this machine", "LfX", on("c", successor, pair, neverRan), "runs"},
+		{"the successor runs elsewhere", "LfX", on("c", successor), "runs"},
+		{"an unrelated cluster has run here", "LfX", on("c", pair), "runs"},
+		{"this is the copy", "fLf", on("a", copyOf(3)), "the original runs at c:2380"},
+		{"this is the original", "fLf", on("c", copyOf(1)), "runs"},
+	} {
+		got := "runs"
+		if halt := edited(c.picture, c.edit).reasonToStop(); halt != nil {
+			got = halt.Error()
+		}
+		wantText(t, c.name, got, c.want)
+	}
+}
+
+func TestForgotten(t *testing.T) {
+	forgets := func(st *status) { st.Members = st.Members[1:] }
+	wantText(t, "an unknown member", edited("dLf", on("b", forgets)).forgotten(), "has never heard of this member")
+	if got := edited("dLf", on("b", forgets, askerRemoved)).forgotten(); got != "" {
+		t.Errorf("a removed member: got %q, want no text", got)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"time"
 
@@ -38,7 +39,10 @@ type order struct {
 	snapshot *restore.Snapshot // owned by the order
 	// awaitQuiet means that the order waits until the repository shows that no cluster writes to it any more.
 	awaitQuiet bool
-	given      time.Time
+	// unlessProtected, if not nil, is a later restore point. The order fails if authentication is enabled there, because
+	// its sender has proven nothing, and could read protected keys by restoring them with earlier users.
+	unlessProtected *backup.Point
+	given           time.Time
 }
 
 type backupSource struct {
@@ -183,10 +187,7 @@ func (p *Pilot) whyNoLeader(s *survey, obstacle *control.Error) string {
 	if why := s.reasonToLeave(nil); why != nil {
 		return why.why + "; it will set its files aside and join again"
 	}
-	if stranger := s.stranger(); stranger != "" {
-		return stranger
-	}
-	return "the cluster has a leader, but this member has not heard from it"
+	return cmp.Or(s.stranger(), s.forgotten(), "the cluster has a leader, but this member has not heard from it")
 }
 
 // whyUnrecoverable returns why this peer's member cannot run, if no recovery is possible either. Nothing will then
@@ -330,7 +331,7 @@ func (p *Pilot) found(ctx context.Context, o *order) (*bootstrap.Plan, error) {
 	self := p.self()
 	first := membership.Member{ID: base.MemberID(p.cfg.NewID()), Name: p.cfg.Name, PeerURLs: self.URLs}
 	plan := bootstrap.Plan{MemberID: first.ID, ClusterID: o.Cluster, Members: []membership.Member{first}}
-	rec := record{Closed: true, Former: o.Former, Address: self.Address}
+	rec := record{Closed: true, Former: o.Former, Ancestors: newAncestry(o.Ancestors), Address: self.Address}
 	log := p.cfg.Logger.With(zap.Stringer("cluster-id", o.Cluster))
 	if o.action == Bootstrap {
 		log.Info("autopilot: creating a new, empty cluster")
@@ -420,6 +421,9 @@ func (p *Pilot) build(ctx context.Context, o *order, plan bootstrap.Plan) error 
 		t.Plan.Origin = base.Origin{Reason: base.ReasonSnapshotRestore}
 		return restore.FromSnapshot(ctx, t, o.snapshot)
 	case o.backup != nil:
+		if err := p.checkUnprotected(ctx, o); err != nil {
+			return err
+		}
 		point := o.backup.point
 		t.Plan.Origin = base.Origin{Reason: base.ReasonBackupRestore, Parent: point.Generation, BranchRevision: point.Revision}
 		return restore.FromBackup(ctx, t, o.backup.repository, point)
@@ -436,4 +440,22 @@ func (p *Pilot) build(ctx context.Context, o *order, plan bootstrap.Plan) error 
 		t.Plan.Origin = base.Origin{Reason: base.ReasonRecover, Parent: o.Parent, BranchRevision: r.Revision}
 		return restore.FromContent(ctx, t, content)
 	})
+}
+
+// checkUnprotected enforces order.unlessProtected.
+func (p *Pilot) checkUnprotected(ctx context.Context, o *order) error {
+	if o.unlessProtected == nil {
+		return nil
+	}
+	const advice = "start the members with --auth-file and log in, pass --identity, or use `etcdutl backup restore`"
+	temp := path.Join(p.disk.building().Member, "latest")
+	state, err := o.backup.repository.Open(ctx, *o.unlessProtected, p.cfg.FS, temp)
+	if err != nil {
+		return fmt.Errorf("cannot tell whether the latest backup has authentication enabled: %w; %s", err, advice)
+	}
+	protected := state.Content.AuthEnabled()
+	if err := state.Close(); err != nil || !protected {
+		return err
+	}
+	return errors.New("the latest backup has authentication enabled, so not everyone may restore an earlier one; " + advice)
 }

@@ -91,7 +91,7 @@ func TestLead(t *testing.T) {
 		{"a peer at the wrong address", "Lfw", on("c", lost), nil, "nothing"},
 		{"raft hears from the old member", "Lfw", nil, progressOf{3: active}, "cannot join while member 3"},
 		{"raft hears from an impaired one", "Lfw", nil, progressOf{3: impaired}, "blocked: checking that the former"},
-		{"the old member responds elsewhere", "Lfw|-", func(s *survey) { 
+		{"the old member responds elsewhere", "Lfw|-", func(s *survey) {
 			s.responses[3].status = surveyOf("Lff").peer('c')
 			s.peer('d').Run++
 		},

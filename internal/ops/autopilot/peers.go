@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"sync"
 	"syscall"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -28,6 +29,9 @@ const (
 	maxStatusBytes = 256 << 10
 	// maxListed limits the unlisted URLs that are asked, and the directories that a status names.
 	maxListed = 32
+	// reconnectPause is how long a connection to a peer is reused. It would go on leading to the same machine after the
+	// peer's name has come to stand for another one.
+	reconnectPause = 10 * time.Second
 )
 
 // PeerHandler returns the handler for PeerPath.
@@ -56,7 +60,15 @@ func (p *Pilot) ask(ctx context.Context) *survey {
 	p.mu.Lock()
 	s := &survey{list: p.mu.list}
 	urls := slices.Concat(s.list, unlistedURLs(s.list, p.mu.others, self))
+	now := p.cfg.Clock.Now()
+	reconnect := !now.Before(p.mu.reconnectAt)
+	if reconnect {
+		p.mu.reconnectAt = now.Add(reconnectPause)
+	}
 	p.mu.Unlock()
+	if reconnect && p.cfg.CloseIdle != nil {
+		p.cfg.CloseIdle()
+	}
 	asker := self.Member
 	if self.Empty {
 		asker = self.Run

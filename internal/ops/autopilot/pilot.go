@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +18,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/base/vfs"
 	"keelson/internal/consensus/bootstrap"
@@ -64,12 +67,16 @@ type Config struct {
 	Store      backup.Store
 	BackupKey  *backup.Key
 	CanDecrypt bool
-	// IsRoot checks credentials against --auth-file. It is nil without that flag.
-	IsRoot func(Credentials) bool
+	// IsRoot checks credentials against --auth-file, and CheckUsers returns what is wrong with that file. Both are nil
+	// without that flag.
+	IsRoot     func(Credentials) bool
+	CheckUsers func() error
 
 	// HTTP sends requests to peers, each of which may take up to Timeout.
 	HTTP    http.RoundTripper
 	Timeout time.Duration
+	// CloseIdle closes the idle connections of HTTP. It may be nil.
+	CloseIdle func()
 	// NewID returns a random number other than 0. It is called from many goroutines.
 	NewID  func() uint64
 	Clock  clock.Clock
@@ -139,6 +146,10 @@ const (
 	Damaged
 	// DamagedLog means that the raft log is damaged, and that the leader has agreed to replace the member.
 	DamagedLog
+	// lostDisk means that the member has either its data directory or its separate raft log, but not both.
+	lostDisk
+	// replaced means that another cluster has taken over from the member's.
+	replaced
 )
 
 // Pilot manages one peer. Its exported methods may be called from any goroutine.
@@ -152,6 +163,7 @@ type Pilot struct {
 	// uploading and checking hold a token while a snapshot is received and while a password is checked.
 	uploading, checking chan struct{}
 	closed              atomic.Bool // the member's cluster has not opened yet
+	vetted              atomic.Bool // a survey since the member started has shown no reason to stop it
 
 	// These fields belong to the goroutine that calls Run.
 	member     Member // nil if it is not running
@@ -182,6 +194,8 @@ type Pilot struct {
 		list    []string
 		others  []string // members' URLs that are not listed
 		actions map[Action]int64
+		// reconnectAt is when the connections to the peers are next closed.
+		reconnectAt time.Time
 	}
 }
 
@@ -255,6 +269,10 @@ func (p *Pilot) round(ctx context.Context) error {
 	}
 	s := p.ask(ctx)
 	p.timers.begin(p.cfg.Clock.Now())
+	if p.stopIfDue(s) {
+		p.hurry = true
+		return p.enterIdle(ctx)
+	}
 	if p.locate(s) {
 		p.hurry = true
 		return nil
@@ -302,16 +320,47 @@ func (p *Pilot) halted(err error) error {
 	switch {
 	case errors.Is(err, repair.ErrRestart):
 		return nil
+	case p.disk.isHalfEmpty():
+		halt = &Halt{Kind: lostDisk, Err: fmt.Errorf("only one of %s and %s holds data, so a disk is lost or not mounted",
+			p.cfg.Dirs.Member, p.cfg.Dirs.WAL)}
 	case !ok:
 		return err
 	}
-	p.halt = halt
-	p.cfg.Logger.Warn("autopilot: the member cannot run with its files", zap.Error(err))
-	if p.self().Member == 0 {
-		id := p.disk.identity()
-		p.publish(func(st *status) { st.Identity = id })
-	}
+	p.useHalt(halt)
 	return nil
+}
+
+// useHalt records why the member does not run.
+func (p *Pilot) useHalt(halt *Halt) {
+	p.halt = halt
+	p.cfg.Logger.Warn("autopilot: the member cannot run with its files", zap.Error(halt))
+	id := p.self().Identity
+	if id.Member == 0 {
+		id = p.disk.identity()
+		id.Former, id.Ancestors = p.record.Former, p.record.Ancestors
+	}
+	p.publish(func(st *status) { st.Identity, st.Replaced = id, halt.is(replaced) })
+}
+
+// stopIfDue stops a member that must not run, and reports whether it did. Clients are let in only after this check, so
+// a member that should not have started serves nobody, provided that the peer which shows it responds.
+func (p *Pilot) stopIfDue(s *survey) bool {
+	if p.member == nil {
+		return false
+	}
+	halt := s.reasonToStop()
+	if halt == nil {
+		p.vetted.Store(true)
+		return false
+	}
+	p.stopMember()
+	if halt.is(replaced) {
+		p.record.Replaced = halt.Error()
+		p.saveRecord()
+	}
+	p.useHalt(halt)
+	p.report(control.Waiting, p.whyHalted(s))
+	return true
 }
 
 // readList adopts a changed list once it has been read twice, because the file may be half written. If the list cannot
@@ -350,15 +399,20 @@ func (p *Pilot) inspect() error {
 	if empty {
 		p.halt = nil
 	}
-	kept := p.disk.kept()
+	kept, misconfigured := p.disk.kept(), ""
+	if empty && p.cfg.CheckUsers != nil {
+		if err := p.cfg.CheckUsers(); err != nil {
+			misconfigured = "--auth-file cannot be used: " + err.Error()
+		}
+	}
 	p.publish(func(st *status) {
 		if empty && !st.Empty {
-			st.Run, st.Info, st.Report = base.MemberID(p.cfg.NewID()), Info{}, nil
+			st.Run, st.Info, st.Report, st.Replaced = base.MemberID(p.cfg.NewID()), Info{}, nil, false
 		}
 		if !empty {
 			st.Wants = 0
 		}
-		st.Empty, st.Kept = empty, kept
+		st.Empty, st.Kept, st.Misconfigured = empty, kept, misconfigured
 	})
 	return err
 }
@@ -372,6 +426,9 @@ func (p *Pilot) loadRecord() error {
 	p.saved = rec
 	rec.Aside, rec.SupersededIn = "", 0 // They are left over if an operator has moved the files back.
 	p.useRecord(rec)
+	if rec.Replaced != "" {
+		p.useHalt(&Halt{Kind: replaced, Err: errors.New(rec.Replaced)})
+	}
 	return nil
 }
 
@@ -383,13 +440,16 @@ func (p *Pilot) useRecord(rec record) {
 	if p.mu.status.Address == "" && slices.Contains(p.mu.list, rec.Address) {
 		p.mu.status.Address = rec.Address
 	}
-	p.mu.status.Former = rec.Former
+	p.mu.status.Former, p.mu.status.Ancestors = rec.Former, rec.Ancestors
 }
 
 // saveRecord stores the changes to the record of a running member. None of them is needed for safety, so a failure
 // just leaves them for the next round.
 func (p *Pilot) saveRecord() {
-	if p.record != p.saved && p.disk.save(p.cfg.Dirs.Member, p.record) == nil {
+	if reflect.DeepEqual(p.record, p.saved) {
+		return
+	}
+	if err := p.disk.save(p.cfg.Dirs.Member, p.record); err == nil {
 		p.saved = p.record
 	}
 }
@@ -397,8 +457,10 @@ func (p *Pilot) saveRecord() {
 // startMember starts the member. The plan is nil if the member has data.
 func (p *Pilot) startMember(ctx context.Context, plan *bootstrap.Plan) error {
 	p.publish(func(st *status) {
-		st.Empty, st.Wants, st.Info = false, 0, Info{Identity: Identity{Former: p.record.Former}}
+		st.Empty, st.Wants, st.Replaced, st.Misconfigured = false, 0, false, ""
+		st.Info = Info{Identity: Identity{Former: p.record.Former, Ancestors: p.record.Ancestors}}
 	})
+	p.vetted.Store(false)
 	p.leaveIdle()
 	p.startedAt, p.detours = p.self().Address, map[base.MemberID]bool{}
 	m, err := p.cfg.Host.Start(ctx, Start{Address: p.startedAt, Plan: plan})
@@ -460,9 +522,9 @@ func (p *Pilot) selfAndMember() (*status, Member) {
 	st.Closed = p.closed.Load()
 	p.mu.Unlock()
 	if m != nil {
-		former := st.Former
+		former, ancestors := st.Former, st.Ancestors
 		st.Info, st.Running = m.Info(), true
-		st.Former = max(st.Former, former)
+		st.Former, st.Ancestors = max(st.Former, former), ancestors
 	}
 	if len(st.URLs) == 0 && st.Address != "" {
 		st.URLs = []string{st.Address}
@@ -475,6 +537,7 @@ func (p *Pilot) report(state control.State, reason string) {
 	if p.listErr != nil {
 		reason = "--peers cannot be used, so the membership stays as it is: " + p.listErr.Error()
 	}
+	reason = strings.Join(strings.Fields(reason), " ") // Some errors have several lines.
 	p.publish(func(st *status) { st.State, st.Reason = state, reason })
 	text, now := string(state), p.cfg.Clock.Now()
 	if reason != "" {
@@ -502,7 +565,7 @@ func (p *Pilot) count(a Action) {
 }
 
 // IsOpen reports whether the member's cluster may serve clients and make backups. It never blocks.
-func (p *Pilot) IsOpen() bool { return !p.closed.Load() }
+func (p *Pilot) IsOpen() bool { return p.vetted.Load() && !p.closed.Load() }
 
 // Waiting returns why the peer cannot serve clients, as in "waiting: all 3 peers are empty", or "" if it can.
 func (p *Pilot) Waiting() string {
@@ -522,6 +585,18 @@ func (p *Pilot) Note() string {
 		return ""
 	}
 	return p.mu.status.Reason
+}
+
+// CheckRemoval returns an error if an operator's removal of a voter would leave too few of them. The cluster could
+// then commit without a majority of the peers, next to a cluster that the other peers have recovered.
+func (p *Pilot) CheckRemoval(remainingVoters int) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if size := len(p.mu.list); remainingVoters < size-1 {
+		return errs.New(errs.FailedPrecondition, fmt.Sprintf("etcdserver: --peers lists %d members, so at least %d voters "+
+			"must remain; to shrink the cluster, change the list", size, size-1))
+	}
+	return nil
 }
 
 // Others returns the listed URLs of the other peers.

@@ -30,6 +30,7 @@ func (p *Pilot) steer(ctx context.Context, s *survey) error {
 		return p.steerHalted(ctx, s)
 	}
 	p.record.Address = cmp.Or(s.self.Address, p.record.Address)
+	p.record.Member, p.record.Cluster = s.self.Member, s.self.Cluster
 	if p.record.Closed && s.mayOpen() {
 		p.cfg.Logger.Info("autopilot: the cluster is open to clients", zap.Stringer("cluster-id", s.self.Cluster))
 		p.record.Closed, s.self.Closed = false, false
@@ -111,6 +112,7 @@ func (s *survey) whyNotAdded(target *status) string {
 // join starts this peer as a learner of the cluster that has added it.
 func (p *Pilot) join(ctx context.Context, s *survey, inviter *status) error {
 	rec := record{Closed: !s.isOpen(inviter), Former: inviter.Former, Address: s.self.Address}
+	rec.Ancestors = newAncestry(inviter.Ancestors)
 	if err := p.disk.prepare(rec); err != nil {
 		p.report(control.Waiting, "this peer cannot join, because it cannot write to its data directory: "+err.Error())
 		return nil
@@ -252,9 +254,9 @@ func (p *Pilot) steerMember(ctx context.Context, s *survey) {
 		p.report(control.Waiting, "this member is catching up")
 	case !p.member.Info().Admits:
 		p.hurry = p.timers.held("not admitting") < settleTime
-		p.report(control.Waiting, "this member is checking its users before it lets clients in; see its /readyz")
+		p.report(control.Waiting, cmp.Or(s.self.Problem, "this member is about to let clients in"))
 	default:
-		p.report(control.Serving, note)
+		p.report(control.Serving, cmp.Or(s.self.Problem, note))
 	}
 }
 

@@ -22,7 +22,12 @@ type Identity struct {
 	Origin        string         `json:"origin,omitempty"` // base.Origin.Digest
 	// Former is the cluster from which this one was recovered.
 	Former base.ClusterID `json:"former,omitzero"`
+	// Ancestors are the generations that this one descends from, youngest first, as far as autopilot knows them.
+	Ancestors []base.GenerationID `json:"ancestors,omitempty"`
 }
+
+// maxAncestors limits Identity.Ancestors. The disks of older generations count as unrelated.
+const maxAncestors = 16
 
 // sameCluster reports whether raft would let the two members talk to each other.
 func (id *Identity) sameCluster(other *Identity) bool {
@@ -33,6 +38,12 @@ func (id *Identity) sameCluster(other *Identity) bool {
 // succeeds reports whether id's cluster was created to replace the earlier one. Generations decide that if both are
 // known, because unrelated clusters can have the same cluster ID.
 func (id *Identity) succeeds(earlier *Identity) bool {
+	if id.sameCluster(earlier) {
+		return false
+	}
+	if earlier.Lineage.ID != 0 && slices.Contains(id.Ancestors, earlier.Lineage.ID) {
+		return true
+	}
 	if id.Lineage.Parent != 0 && earlier.Lineage.ID != 0 {
 		return id.Lineage.Parent == earlier.Lineage.ID
 	}
@@ -55,8 +66,10 @@ type Info struct {
 	Revision int64 `json:"revision,omitzero"`
 	// Ready means that the member has applied an entry of its own since it started, and so has caught up once.
 	Ready bool `json:"ready,omitempty"`
-	// Admits means that the member lets clients in.
-	Admits bool `json:"admits,omitempty"`
+	// Admits means that the member lets clients in. Problem says why it does not, or else what keeps it from doing all
+	// of its job.
+	Admits  bool   `json:"admits,omitempty"`
+	Problem string `json:"problem,omitempty"`
 	// Auth means that authentication is enabled.
 	Auth bool `json:"auth,omitempty"`
 }
@@ -87,6 +100,10 @@ type status struct {
 	Running bool `json:"running,omitempty"`
 	// Closed means that the peer has not seen its cluster open yet.
 	Closed bool `json:"closed,omitempty"`
+	// Replaced means that the peer has seen a cluster that replaced its own, so its data is out of date.
+	Replaced bool `json:"replaced,omitempty"`
+	// Misconfigured says why the peer could not serve a new cluster, if there is a reason.
+	Misconfigured string `json:"misconfigured,omitempty"`
 	// AskerRemoved means that the member that asked for this status was removed from the peer's cluster.
 	AskerRemoved bool `json:"asker_removed,omitempty"`
 	// Tolerance is how many more voters the cluster can lose. Only a leader sets it.

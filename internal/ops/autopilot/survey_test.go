@@ -172,6 +172,7 @@ func TestIdentity(t *testing.T) {
 		{Identity{Cluster: 1, FirstRevision: 2}, false, false},
 		{Identity{Cluster: 1, Origin: "y"}, false, false},
 		{Identity{Cluster: 2, Lineage: lineage(6, 5)}, false, true},
+		{Identity{Cluster: 2, Lineage: lineage(7, 6), Ancestors: []base.GenerationID{6, 5}}, false, true},
 		{Identity{Cluster: 2, Former: 1}, false, true},
 		{Identity{Cluster: 2, Former: 3}, false, false},
 		{Identity{Cluster: 2, Former: 1, Lineage: lineage(6, 4)}, false, false},

@@ -49,7 +49,8 @@ func (s *dirStore) failed(permission string, err error) error {
 func (s *dirStore) checkRoot() error {
 	_, err := s.fs.Stat(s.root)
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("the backup directory %s does not exist; mount the share, or create the directory", s.root)
+		return fmt.Errorf("the backup directory %s does not exist; mount the share or, "+
+			"if there have never been backups, create the directory", s.root)
 	}
 	return err
 }

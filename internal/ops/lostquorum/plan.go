@@ -128,7 +128,9 @@ func Make(reports []Report, o Options) (*Plan, error) {
 	if len(usable) == 0 {
 		return nil, ErrNoData
 	}
-	if present := slices.DeleteFunc(slices.Clone(usable), func(r Report) bool { return r.Removed }); len(present) > 0 {
+	present := slices.DeleteFunc(slices.Clone(usable), func(r Report) bool { return r.Removed })
+	// A member that was down may have missed more than one that was removed, including its own removal.
+	if len(present) > 0 && (!usable[0].Removed || present[0].Index >= usable[0].Committed) {
 		usable = present
 	} else if !o.AcceptOldData {
 		return nil, fmt.Errorf("%s was removed from the cluster at revision %d and has no later data; "+

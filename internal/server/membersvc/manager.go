@@ -86,6 +86,8 @@ type Manager struct {
 	installed chan struct{} // wakes Publish
 	leaving   chan bool     // tells Run to leave; true means immediately
 	removed   chan struct{}
+
+	limitRemovals func(remainingVoters int) error // may be nil
 }
 
 // New returns a Manager. It starts no goroutines.

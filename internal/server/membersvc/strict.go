@@ -72,11 +72,16 @@ func (m *Manager) checkPromote() error {
 // checkRemove checks that the remaining members have a quorum. Removing a learner or a member that is down
 // cannot hurt the quorum.
 func (m *Manager) checkRemove(id base.MemberID) error {
-	if !m.cfg.Strict {
-		return nil
-	}
 	removed, known := m.cfg.Members.Get(id)
 	if known && removed.IsLearner {
+		return nil
+	}
+	if known && m.limitRemovals != nil {
+		if err := m.limitRemovals(len(m.cfg.Members.Voters()) - 1); err != nil {
+			return m.reject("member remove", err)
+		}
+	}
+	if !m.cfg.Strict {
 		return nil
 	}
 	vs := m.cfg.Members.Voters()
@@ -97,6 +102,10 @@ func (m *Manager) checkRemove(id base.MemberID) error {
 	}
 	return nil
 }
+
+// LimitRemovals adds a check for an operator's removal of a voter, which applies even without Config.Strict. It must be
+// called before clients are served.
+func (m *Manager) LimitRemovals(check func(remainingVoters int) error) { m.limitRemovals = check }
 
 func (m *Manager) reject(request string, why error) error {
 	m.cfg.Logger.Warn("rejecting "+request+" request", zap.Stringer("local-member-id", m.cfg.ID), zap.Error(why))

@@ -59,6 +59,16 @@ type AuthEntry struct {
 // AuthBuckets returns the names of the buckets of the auth store.
 func AuthBuckets() []string { return []string{"auth", "authUsers", "authRoles"} }
 
+// AuthEnabled reports whether authentication is enabled.
+func (c *Content) AuthEnabled() bool {
+	for _, e := range c.Auth {
+		if e.Bucket == "auth" && string(e.Key) == "authEnabled" {
+			return string(e.Value) == "\x01"
+		}
+	}
+	return false
+}
+
 // ConfState encodes raft's configuration like etcd.
 func ConfState(voters, learners []uint64) ([]byte, error) {
 	return json.Marshal(struct {

@@ -45,7 +45,7 @@ type Status struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Generation is the generation of that cluster. Its Reason and Began tell whether and when it was recovered.
 	Generation base.Generation `json:"generation,omitzero"`
-	// Open reports whether that cluster serves clients.
+	// Open reports whether that cluster serves clients on at least one member.
 	Open bool `json:"open"`
 	// FailureTolerance is how many more voters that cluster can lose.
 	FailureTolerance int `json:"failure_tolerance"`
@@ -102,6 +102,8 @@ type Recover struct {
 	Confirm string `json:"confirm,omitempty"`
 	// Identity is as in Init. It is needed only if encrypted backups are newer than the surviving disks.
 	Identity []byte `json:"identity,omitempty"`
+	// IgnoreBackups recovers from a disk even if the backups are newer, or might be.
+	IgnoreBackups bool `json:"ignore_backups,omitempty"`
 }
 
 // Plan describes a recovery.
