@@ -24,7 +24,7 @@ import (
 const (
 	// reportDelay is how long a cluster must have been without a quorum before the survivors read their disks.
 	reportDelay = 3 * time.Second
-	// pickupTime is how long a peer publishes an order for another peer before it gives up.
+	// pickupTime is how long an order waits for its founder to take it over, or for a silent peer to respond again.
 	pickupTime = 30 * time.Second
 	// A peer that finds another one founding looks again up to claimAttempts times, in case that one backs off.
 	claimAttempts = 8
@@ -105,7 +105,8 @@ func (p *Pilot) reviewOrder(s *survey) {
 		return
 	}
 	if o.Founder == s.self.Run {
-		if err := s.stillAllows(o); err != nil {
+		err := s.stillAllows(o)
+		if err != nil && (!s.mayRespondSoon(err) || p.timers.held("order is blocked") >= pickupTime) {
 			p.dropOrder(err)
 		}
 		return
@@ -119,6 +120,28 @@ func (p *Pilot) reviewOrder(s *survey) {
 		p.dropOrder(nil)
 	case p.cfg.Clock.Now().Sub(o.given) > pickupTime:
 		p.dropOrder(errors.New("the chosen member has not begun the recovery; see its log, and repeat the command"))
+	}
+}
+
+// mayRespondSoon reports whether an error of stillAllows may be due to a single lost response.
+func (s *survey) mayRespondSoon(err error) bool {
+	obstacle, ok := errors.AsType[*control.Error](err)
+	return ok && obstacle.Kind == control.NotYet && slices.ContainsFunc(s.listed(), isSilent)
+}
+
+// confirm returns a new survey that still allows an order. It asks again for a while if a peer does not respond, so that
+// one lost response does not undo a long restore.
+func (p *Pilot) confirm(ctx context.Context, o *order) (*survey, error) {
+	began := p.cfg.Clock.Now()
+	for {
+		s := p.survey(ctx)
+		err := s.stillAllows(o)
+		if err == nil || !s.mayRespondSoon(err) || p.cfg.Clock.Now().Sub(began) >= pickupTime {
+			return s, err
+		}
+		if !p.life.Sleep(ctx, roundPause) {
+			return s, err
+		}
 	}
 }
 
@@ -353,7 +376,7 @@ func (p *Pilot) found(ctx context.Context, o *order) (*bootstrap.Plan, error) {
 	}
 	if err == nil {
 		// The build may have taken minutes, in which a missing disk may have come back.
-		err = p.survey(ctx).stillAllows(o)
+		_, err = p.confirm(ctx, o)
 	}
 	if err != nil {
 		return nil, errors.Join(err, p.disk.discardBuilding())
@@ -391,8 +414,8 @@ func (p *Pilot) survey(ctx context.Context) *survey {
 // so of two founders at least one sees the other. The one that is later in the list backs off.
 func (p *Pilot) claim(ctx context.Context, o *order) error {
 	for attempt := 1; ; attempt++ {
-		s := p.survey(ctx)
-		if err := s.stillAllows(o); err != nil {
+		s, err := p.confirm(ctx, o)
+		if err != nil {
 			return err
 		}
 		rivals := s.statuses(func(st *status) bool { return st.Founding && st != s.self })

@@ -208,13 +208,32 @@ func TestPilotLooksAgain(t *testing.T) {
 			}
 			b.fly()
 			wantText(b.t, "init", b.send(control.InitPath, "{}"), "200 ")
-			pass(20 * time.Second)
+			pass(2 * pickupTime)
 			b.wantStarts("after the command", 0)
 			if b.self().Failure.Text == "" {
 				b.t.Error("the pilot reports no failure, want the reason why the order has lapsed")
 			}
 		})
 	}
+}
+
+func TestOrderSurvivesLostResponses(t *testing.T) {
+	onBench(t, "a peer is silent for a moment", surveyOf("eee"), func(b *bench) {
+		peer, asked := b.peers.responses[2].status, 0
+		b.onAsk = func() {
+			if b.self().Founding {
+				asked++
+			}
+			b.peers.responses[2].status = peer
+			if asked > 0 && asked < 6 {
+				b.peers.responses[2].status = nil
+			}
+		}
+		b.fly()
+		wantText(b.t, "init", b.send(control.InitPath, "{}"), "200 ")
+		pass(pickupTime)
+		b.wantStarts("after the peer has responded again", 1)
+	})
 }
 
 func TestPilotJoins(t *testing.T) {
