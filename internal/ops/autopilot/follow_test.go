@@ -81,6 +81,10 @@ func TestMayOpen(t *testing.T) {
 }
 
 func TestReasonToLeave(t *testing.T) {
+	branched := func(s *survey) {
+		successor(s.peer('c'))
+		s.self.Revision, s.peer('c').Lineage.BranchRevision = 8, 7
+	}
 	for _, c := range []struct {
 		name, picture string
 		edit          edit
@@ -106,6 +110,8 @@ func TestReasonToLeave(t *testing.T) {
 			s.peer('c').Info = s.peer('d').Info
 			s.peer('c').Member++
 		}, nil, "has replaced"},
+		{"a closed successor that lacks writes", "deX", all(branched, on("c", closed)), nil, "stays"},
+		{"an open successor that lacks writes", "deX", branched, nil, "has replaced"},
 		{"a successor of a live cluster", "dLfX", on("d", successor), nil, "stays"},
 		{"it never opened", "LeX", on("a", closed), nil, "kept: this member's cluster never opened"},
 		{"a fellow has seen it open", "ddX", on("a", closed), nil, "stays"},
