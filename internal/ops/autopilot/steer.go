@@ -211,9 +211,9 @@ func (p *Pilot) dialMoved(s *survey) {
 	for _, st := range s.fellows(func(st *status) bool { return st.Running && st.Member != s.self.Member }) {
 		m, _ := s.self.member(st.Member)
 		m.ID = st.Member
-		if at := s.place(m); at.moved {
+		if at := s.place(m); at.detour != "" {
 			detours[m.ID] = true
-			p.member.Dial(m.ID, []string{at.seat}) // An applied change may have reset the URL.
+			p.member.Dial(m.ID, []string{at.detour}) // An applied change may have reset the URL.
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(p.detours)) {

@@ -233,6 +233,9 @@ type placement struct {
 	seat string
 	// moved means that the member responds at its seat, but at none of its registered URLs.
 	moved bool
+	// detour is a URL at which the member responds, if it responds at none of its registered URLs. That is its seat
+	// if it has moved, but a member that is no longer listed must stay reachable too, until it is removed.
+	detour string
 	// twice means that two processes run with the member's ID, because a disk was copied.
 	twice bool
 }
@@ -256,12 +259,18 @@ func (s *survey) place(m membership.Member) placement {
 		if r.status == nil || r.status.Run != p.status.Run {
 			continue
 		}
-		if r.seated() {
-			p.seat, seated = r.url, true
+		switch {
+		case r.seated():
+			p.seat, p.detour, seated = r.url, r.url, true
+		case !r.listed && p.detour == "":
+			p.detour = r.url
 		}
 		atRegistered = atRegistered || slices.Contains(m.PeerURLs, r.url)
 	}
 	p.moved = seated && !atRegistered
+	if atRegistered {
+		p.detour = ""
+	}
 	return p
 }
 
