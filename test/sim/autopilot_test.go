@@ -380,6 +380,13 @@ func TestAutopilotMemberWithData(t *testing.T) {
 			}
 			f.healsWithoutLoss()
 		}},
+		{"moved and no longer listed", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			f.rotateAddresses(m[1], m[2])
+			f.relist(m[:1])
+			f.calm()
+			f.healsWithoutLoss()
+		}},
 		{"rolled back", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
 			f.create()
 			copied := m[2].copyVolume()

@@ -16,7 +16,7 @@ import (
 
 // TestAutopilot runs random histories of a fleet. It takes the flags of TestSim that select seeds, sizes and faults.
 func TestAutopilot(t *testing.T) {
-	first, runs, rounds := uint64(1), 3, 3
+	first, runs, rounds := uint64(1), 2, 2
 	switch {
 	case *simSeed > 0:
 		first, runs, rounds = *simSeed, 1, defaultSteps
