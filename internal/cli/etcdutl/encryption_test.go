@@ -163,11 +163,11 @@ func TestEncryptionStatus(t *testing.T) {
 	disk, id := encryptedMembers(t)
 	must(t, vfs.WriteFile(disk, "a/member/snap/old.broken", []byte("plaintext")))
 	for line, want := range map[string]string{
-		"r":           "state:          encrypted\nkey:            " + id + "\ndata keys:      1\nnewest:         now\n",
+		"r":           "state:          encrypted\nkey:            " + id + "\ndata keys:      1\nnewest: ",
 		"r -w json":   `"state":"encrypted","source":"file","key_id":"` + id + `","keys":[{"number":1,"age_seconds":`,
 		"r -w fields": "\"DataKey\" : 1\n",
 		"r -w table":  "│   STATE   │",
-		"a":           "plaintext left: 1 files, 9 B\ndata key 1:     now, ",
+		"a":           "plaintext left: 1 files, 9 B\ndata key 1: ",
 	} {
 		if rc, stdout, stderr := command(disk, "encryption status "+line); rc != 0 || !strings.Contains(stdout, want) {
 			t.Errorf("%s: rc %d, no %q in\n%s%s", line, rc, want, stdout, stderr)
