@@ -67,7 +67,8 @@ func NewAutopilot(cfg config.Config, machine Machine) (*Autopilot, error) {
 	}
 	flags := cfg.Autopilot
 	c := autopilot.Config{
-		Name: membership.ValidName(cfg.Name), Token: cfg.Cluster.Token, List: peerList(flags, out.FS),
+		Name: membership.ValidName(cfg.Name), Token: cfg.Cluster.Token, List: peerList(&cfg, out.FS),
+		Listening:     cfg.Listen.Peer.String(),
 		RestartOnMove: flags.DeriveClientURLs, MaxLearners: cfg.Cluster.MaxLearners,
 		Policy: autopilot.Policy{
 			BootstrapUntil: flags.BootstrapUntil, BootstrapAlways: flags.BootstrapAlways,
@@ -120,10 +121,10 @@ func (a *Autopilot) Commands() http.Handler { return commandHandler(&a.cfg, a.pi
 const maxPeersBytes = 64 << 10
 
 // peerList returns the function that reads the current list of peers.
-func peerList(flags config.Autopilot, files vfs.FS) func() ([]string, error) {
-	name, fromFile := flags.File()
+func peerList(cfg *config.Config, files vfs.FS) func() ([]string, error) {
+	name, fromFile := cfg.Autopilot.File()
 	if !fromFile {
-		list, err := config.ParsePeers(flags.Peers)
+		list, err := cfg.ParsePeers(cfg.Autopilot.Peers)
 		return func() ([]string, error) { return list, err }
 	}
 	return func() ([]string, error) {
@@ -131,7 +132,7 @@ func peerList(flags config.Autopilot, files vfs.FS) func() ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		return config.ParsePeers(string(text))
+		return cfg.ParsePeers(string(text))
 	}
 }
 

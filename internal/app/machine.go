@@ -47,7 +47,11 @@ func (p *processMachine) Outside() Outside {
 	return out
 }
 
-func (p *processMachine) Start(ctx context.Context, cfg *config.Config, out Outside) (*Member, <-chan error, func(), error) {
+func (p *processMachine) Start(
+	ctx context.Context,
+	cfg *config.Config,
+	out Outside,
+) (*Member, <-chan error, func(), error) {
 	n, err := startLogged(ctx, cfg, out)
 	if err != nil {
 		return nil, nil, nil, err
@@ -117,8 +121,8 @@ func (n *Node) withCommands(pages http.Handler) http.Handler {
 	return route(control.Prefix, commands, n.withWaitingReason(pages))
 }
 
-// withWaitingReason makes /readyz fail at once while autopilot keeps clients out. The usual checks would take seconds to
-// find that there is no leader, and would log an error for every probe.
+// withWaitingReason makes /readyz fail at once while autopilot keeps clients out. The usual checks would take seconds
+// to find that there is no leader, and would log an error for every probe.
 func (n *Node) withWaitingReason(pages http.Handler) http.Handler {
 	if n.out.flight == nil {
 		return pages
@@ -133,8 +137,8 @@ func (n *Node) withWaitingReason(pages http.Handler) http.Handler {
 	})
 }
 
-// commandHandler returns the handler for the requests of `etcdctl cluster`. As for gRPC, a certificate names a user only
-// with --client-cert-auth.
+// commandHandler returns the handler for the requests of `etcdctl cluster`. As for gRPC, a certificate names a user
+// only with --client-cert-auth.
 func commandHandler(cfg *config.Config, pilot *autopilot.Pilot) http.Handler {
 	return pilot.CommandHandler(func(r *http.Request) string {
 		if !cfg.ClientTLS.ClientCertAuth || r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {

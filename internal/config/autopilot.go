@@ -79,6 +79,18 @@ func ParsePeers(text string) ([]string, error) {
 	return peers, nil
 }
 
+// ParsePeers is like the function of that name, but also rejects a list that would leave the peer port without the
+// protection that --certs-dir promises.
+func (c *Config) ParsePeers(text string) ([]string, error) {
+	peers, err := ParsePeers(text)
+	isPlain := func(peer string) bool { return strings.HasPrefix(peer, "http://") }
+	if i := slices.IndexFunc(peers, isPlain); i >= 0 && c.TLS.CertsDir != "" {
+		return nil, fmt.Errorf("%s would not use the certificates of --certs-dir, so anyone could join as that peer; "+
+			"write the URLs with https://", peers[i])
+	}
+	return peers, err
+}
+
 // parsePeer parses and normalizes one entry of the peer list.
 func parsePeer(entry string) (url.URL, error) {
 	if strings.Contains(entry, "@") { // the entry is not repeated, because it may contain a password
@@ -206,7 +218,7 @@ func (c *Config) checkAutopilot() error {
 	case fromFile:
 		return nil // the file may change at any time, so autopilot reports its problems
 	}
-	if _, err := ParsePeers(a.Peers); err != nil {
+	if _, err := c.ParsePeers(a.Peers); err != nil {
 		return fmt.Errorf("--peers: %w", err)
 	}
 	return nil
@@ -289,7 +301,7 @@ func (p *parser) listedPeers() (URLs, error) {
 		}
 		text = string(content)
 	}
-	peers, err := ParsePeers(text)
+	peers, err := p.c.ParsePeers(text)
 	if err != nil {
 		return nil, err
 	}

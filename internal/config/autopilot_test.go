@@ -132,7 +132,10 @@ func TestAutopilotListeners(t *testing.T) {
 		{args: "--peers file:f", file: "http://a:7\n", want: "http://0.0.0.0:7 http://0.0.0.0:2379", open: true},
 		{args: "--peers file:f", file: "garbage", want: "http://0.0.0.0:2380 http://0.0.0.0:2379", open: true},
 		{args: "--peers file:missing" + certs, want: "https://0.0.0.0:2380 https://0.0.0.0:2379"},
-		{args: "--peers file:f" + certs, file: "https://a:1 https://b:2 https://c:3", want: "https://0.0.0.0:2380 https://0.0.0.0:2379"},
+		{
+			args: "--peers file:f" + certs, file: "https://a:1 https://b:2 https://c:3",
+			want: "https://0.0.0.0:2380 https://0.0.0.0:2379",
+		},
 	} {
 		c, out := parse(row.args, nil, row.file)
 		got := c.Listen.Peer.String() + " " + c.Listen.Client.String()
@@ -149,16 +152,27 @@ func TestAutopilotListeners(t *testing.T) {
 }
 
 func TestAt(t *testing.T) {
-	for args, want := range map[string]string{
-		"": "http://b:2380 http://b:2379",
-		"--listen-client-urls http://0.0.0.0:1,http://[::]:1,http://127.0.0.1:2,unix://s:1": "http://b:2380 http://b:1",
-		"--listen-client-urls http://10.0.0.9:1":                                            "http://b:2380 http://10.0.0.9:1",
-		"--listen-client-urls http://127.0.0.1:2":                                           "http://b:2380 http://127.0.0.1:2",
-		"--initial-advertise-peer-urls http://p:1 --advertise-client-urls http://q:1":       "http://p:1 http://q:1",
+	for _, row := range [][2]string{
+		{"", "http://b:2380 http://b:2379"},
+		{"--listen-client-urls http://0.0.0.0:1,http://[::]:1,http://127.0.0.1:2,unix://s:1", "http://b:2380 http://b:1"},
+		{"--listen-client-urls http://10.0.0.9:1", "http://b:2380 http://10.0.0.9:1"},
+		{"--listen-client-urls http://127.0.0.1:2", "http://b:2380 http://127.0.0.1:2"},
+		{"--initial-advertise-peer-urls http://p:1 --advertise-client-urls http://q:1", "http://p:1 http://q:1"},
 	} {
+		args, want := row[0], row[1]
 		c := ok(t, threePeers+args, nil, "").At("http://b:2380")
 		if got := c.Advertise.Peer.String() + " " + c.Advertise.Client.String(); got != want {
 			t.Errorf("advertised URLs with %q = %s, want %s", args, got, want)
+		}
+	}
+}
+
+func TestCertsDirRejectsPlainPeers(t *testing.T) {
+	var c Config
+	c.TLS.CertsDir = "certs"
+	for text, ok := range map[string]bool{"https://a:1": true, "https://a:1,http://b:1,https://c:1": false} {
+		if _, err := c.ParsePeers(text); (err == nil) != ok {
+			t.Errorf("ParsePeers(%q) with --certs-dir returns %v, want success = %v", text, err, ok)
 		}
 	}
 }

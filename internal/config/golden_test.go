@@ -148,15 +148,17 @@ var docTail = markdown(`
 
 ´--peers´ changes several defaults, so that every machine can run the same command.
 
-| Flag | With ´--peers´ |
-|---|---|
-| ´--name´ | The host name. The data directory is still ´default.etcd´ unless you set ´--name´ or ´--data-dir´. |
-| ´--listen-peer-urls´ | ´0.0.0.0´, with the scheme and port of the listed URLs. A list of one loopback URL is used as it is. The flag is required if the URLs differ in scheme or port, or if several are loopback addresses. If the list is in a file that is missing or unusable at startup, the port is 2380. |
-| ´--listen-client-urls´ | ´0.0.0.0:2379´, or ´localhost:2379´ if all peers are loopback addresses. It uses TLS if the member has a certificate for clients. |
-| ´--initial-advertise-peer-urls´ | The listed URL at which the member finds itself. |
-| ´--advertise-client-urls´ | The client listeners, with that URL's host in place of ´0.0.0.0´. Loopback addresses and sockets are left out, unless there is nothing else. |
-| ´--initial-cluster´, ´--initial-cluster-state´ | Ignored with a warning. |
-| ´--discovery-*´, ´--force-new-cluster´, ´--max-learners=0´ | Rejected. |
+- ´--name´ is the host name. The data directory is still ´default.etcd´ unless you set ´--name´ or ´--data-dir´.
+- ´--listen-peer-urls´ is ´0.0.0.0´, with the scheme and port of the listed URLs. A list of one loopback URL is used as
+  it is. The flag is required if the URLs differ in scheme or port, or if several are loopback addresses. If the list is
+  in a file that is missing or unusable at startup, the port is 2380.
+- ´--listen-client-urls´ is ´0.0.0.0:2379´, or ´localhost:2379´ if all peers are loopback addresses. It uses TLS if the
+  member has a certificate for clients.
+- ´--initial-advertise-peer-urls´ is the listed URL at which the member finds itself.
+- ´--advertise-client-urls´ lists the client listeners, with that URL's host in place of ´0.0.0.0´. Loopback addresses
+  and sockets are left out, unless there is nothing else.
+- ´--initial-cluster´ and ´--initial-cluster-state´ are ignored with a warning.
+- ´--discovery-*´, ´--force-new-cluster´ and ´--max-learners=0´ are rejected.
 
 ## TLS
 

@@ -39,7 +39,11 @@ func (s *Server) ProposeChangeAsLeader(ctx context.Context, term base.Term, cc *
 }
 
 // proposeChange proposes a change that is valid in the given term, or in any term if that is 0.
-func (s *Server) proposeChange(ctx context.Context, cc *raftpb.ConfChange, term base.Term) ([]membership.Member, error) {
+func (s *Server) proposeChange(
+	ctx context.Context,
+	cc *raftpb.ConfChange,
+	term base.Term,
+) ([]membership.Member, error) {
 	id, log, repeated := s.ids.next(), s.revlog.Load(), false
 	cc.Id = proto.Uint64(id)
 	w := s.waiters.new()

@@ -18,7 +18,7 @@ func certsCommand(u *utl) *cobra.Command {
 	a := tlsconf.Authority{FS: u.FS, Clock: u.Clock}
 	cmd := &cobra.Command{
 		Use:   "certs <member=host[,host...]|user>...",
-		Short: "Generates TLS certificates for testing",
+		Short: "Generates a CA and TLS certificates for members and users",
 		Long: `Creates a certificate authority (ca.crt and ca.key), and a subdirectory NAME for
 each argument. NAME=HOSTS issues a member certificate that is valid for those
 hosts and for localhost. A bare NAME issues a client certificate for that user.

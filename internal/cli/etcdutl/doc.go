@@ -13,7 +13,7 @@
 //	dump               prints each record as text
 //	recover            rebuilds a cluster that has lost its quorum from the survivors
 //	encryption         generates a key, or shows what is encrypted with which key
-//	certs              issues certificates for testing
+//	certs              issues certificates
 //
 // The first five commands match etcd's etcdutl in their flags, output, log lines and exit codes.
 // The others exist only in Keelson.

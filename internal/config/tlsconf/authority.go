@@ -18,7 +18,7 @@ import (
 // CAKeyFileName is the name of the file in Authority.Dir that holds the CA's private key.
 const CAKeyFileName = "ca.key"
 
-// Authority is a certificate authority for testing. It keeps its certificate and its unprotected key in Dir,
+// Authority is a simple certificate authority. It keeps its certificate and its unprotected key in Dir,
 // as ca.crt and ca.key. Anyone who can read that key can issue certificates for members and users.
 type Authority struct {
 	Dir   string

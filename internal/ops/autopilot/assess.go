@@ -27,9 +27,14 @@ type Policy struct {
 	RecoverAfter time.Duration
 	// RecoverMaxAge is how old the backups may be for a recovery.
 	RecoverMaxAge time.Duration
+
+	permitVoid bool // BootstrapUntil was too far ahead when the process started
 }
 
 func (p Policy) mayBootstrap(now time.Time) bool {
+	if p.permitVoid {
+		return false
+	}
 	return p.BootstrapAlways || now.Before(p.BootstrapUntil) && p.BootstrapUntil.Sub(now) <= maxPermit
 }
 
@@ -308,9 +313,9 @@ func (o *outlook) recoverAutomatically(found string) (*order, string) {
 	missing := o.unaccounted(plan)
 	switch {
 	case len(missing) > 0:
-		return wait("the voter %s is not in --peers, so it may still have its data", missing[0])
+		return wait("the voter %s is not in --peers, or its address has another disk, so its own may still exist", missing[0])
 	case plan.Survivor.Removed:
-		return wait("the newest data is that of %s, which had been removed from the cluster", plan.Survivor.Name)
+		return wait("%s has the newest data, but had been removed from the cluster", plan.Survivor.Name)
 	case slices.ContainsFunc(o.survivors, isReplaced):
 		return wait("the surviving disks belong to a cluster that was replaced, so they are out of date")
 	case len(plan.Differ) > 0:

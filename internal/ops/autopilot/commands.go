@@ -131,6 +131,9 @@ func denial(self *status, c Credentials) *control.Error {
 	switch {
 	case self.Misconfigured != "":
 		message = fmt.Sprintf("%s cannot check credentials: %s", self.Name, self.Misconfigured)
+	case c.User == "" && c.CommonName != "":
+		message = fmt.Sprintf("the certificate names the user %q, who does not have the root role; "+
+			"pass --user, or root's certificate", c.CommonName)
 	case c.User != "":
 		message = "the user name or the password is wrong, or that user does not have the root role"
 	}
@@ -158,6 +161,8 @@ func (p *Pilot) checkCredentials(ctx context.Context, c Credentials, isRoot func
 func (s *survey) checkAllEmpty() *control.Error {
 	survivors, err := s.survivors()
 	switch {
+	case err != nil && err.Kind == control.NotYet && s.self.Address == "":
+		return notYet("%s", s.self.Reason) // It says more about the likely mistake.
 	case err != nil:
 		return err
 	case len(survivors) > 0:
@@ -335,8 +340,8 @@ func (p *Pilot) recoverCluster(ctx context.Context, s *survey, req control.Recov
 func isSilent(r response) bool { return r.state == control.Silent }
 
 // proposeRecovery returns the order for a recovery that a person has asked for, and its description. Backups that may
-// be newer but cannot be used are an error unless they are to be ignored. Whatever else would keep an automatic recovery
-// waiting becomes a warning.
+// be newer but cannot be used are an error unless they are to be ignored. Whatever else would keep an automatic
+// recovery waiting becomes a warning.
 func (s *survey) proposeRecovery(
 	survivors []*status,
 	b *backupView,
@@ -418,7 +423,12 @@ func recoverySource(o *order, survivor string) string {
 }
 
 // submit passes an order to the loop. Unless the order names a founder, this peer carries it out.
-func (p *Pilot) submit(ctx context.Context, s *survey, o *order, warnings []string) (*control.Accepted, *control.Error) {
+func (p *Pilot) submit(
+	ctx context.Context,
+	s *survey,
+	o *order,
+	warnings []string,
+) (*control.Accepted, *control.Error) {
 	o.Cluster, o.Basis, o.Founder = base.ClusterID(p.cfg.NewID()), s.basis(), cmp.Or(o.Founder, s.self.Run)
 	accepted := &control.Accepted{Cluster: o.Cluster.String(), Source: o.source(), Warnings: warnings}
 	sub := submission{order: o, result: make(chan *control.Error, 1)}

@@ -52,6 +52,9 @@ func (s *survey) describe() *control.Status {
 		out.Summary = fmt.Sprintf("The cluster is healthy: it has %s and %s.",
 			english.Plural(voters, "voter", ""), canLose(live.Tolerance))
 	}
+	if name := sharedName(live.Members); name != "" {
+		out.Summary += fmt.Sprintf(" Several members are named %s, which prevents self-repair; set --name.", name)
+	}
 	return out
 }
 
@@ -61,6 +64,16 @@ func (s *survey) summarizeOutage(conflict string) string {
 		return "The cluster is not open yet: " + busy[0].Reason + "."
 	}
 	return "No cluster is serving: " + cmp.Or(conflict, s.self.Reason, "there is no leader") + "."
+}
+
+// sharedName returns a name that two members have, or "" if there is none.
+func sharedName(members []membership.Member) string {
+	for i, m := range members {
+		if slices.ContainsFunc(members[:i], func(other membership.Member) bool { return other.Name == m.Name }) {
+			return m.Name
+		}
+	}
+	return ""
 }
 
 func canLose(tolerance int) string {

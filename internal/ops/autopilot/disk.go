@@ -220,6 +220,19 @@ func (d disk) prepare(rec record) error {
 	return d.save(d.dirs.Member, rec)
 }
 
+// probe checks that the data directory can be written, and creates it if necessary.
+func (d disk) probe() error {
+	if err := d.makeDir(d.dirs.Data); err != nil {
+		return err
+	}
+	name := path.Join(d.dirs.Data, "member.probe")
+	f, err := d.fs.Create(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Close(), d.fs.Remove(name))
+}
+
 func (d disk) makeDir(dir string) error {
 	if err := d.fs.MkdirAll(dir); err != nil {
 		return err

@@ -61,11 +61,16 @@ func (p *Pilot) accept(o *order) *control.Error {
 	if p.order != nil {
 		return rejected("an earlier command is still creating cluster %s; see etcdctl cluster status", p.order.Cluster)
 	}
+	p.hold(o)
+	return nil
+}
+
+// hold makes an order the current one, and publishes it.
+func (p *Pilot) hold(o *order) {
 	o.given = p.cfg.Clock.Now()
 	p.order = o
 	published := o.request
 	p.publish(func(st *status) { st.Order, st.Reason = &published, "a new cluster has been ordered" })
-	return nil
 }
 
 // dropOrder ends the current order, if there is one. The error is nil if the order has not failed.
@@ -129,8 +134,8 @@ func (s *survey) mayRespondSoon(err error) bool {
 	return ok && obstacle.Kind == control.NotYet && slices.ContainsFunc(s.listed(), isSilent)
 }
 
-// confirm returns a new survey that still allows an order. It asks again for a while if a peer does not respond, so that
-// one lost response does not undo a long restore.
+// confirm returns a new survey that still allows an order. It asks again for a while if a peer does not respond, so
+// that one lost response does not undo a long restore.
 func (p *Pilot) confirm(ctx context.Context, o *order) (*survey, error) {
 	began := p.cfg.Clock.Now()
 	for {
@@ -254,7 +259,10 @@ func (p *Pilot) withSurvivor(ctx context.Context, use func(*lostquorum.Survivor)
 		if err != nil {
 			return err
 		}
-		survivor, err := lostquorum.Read(ctx, lostquorum.Source{FS: p.cfg.FS, Dirs: p.cfg.Dirs, Keys: keys, Clock: p.cfg.Clock})
+		survivor, err := lostquorum.Read(
+			ctx,
+			lostquorum.Source{FS: p.cfg.FS, Dirs: p.cfg.Dirs, Keys: keys, Clock: p.cfg.Clock},
+		)
 		if err != nil {
 			return err
 		}
@@ -270,7 +278,7 @@ func (p *Pilot) pickUpOrder(s *survey) {
 			continue
 		}
 		if req.Basis == s.basis() && req.Cluster != s.self.Failure.Order {
-			p.accept(&order{action: Recover, request: *req})
+			p.hold(&order{action: Recover, request: *req})
 		}
 	}
 }
@@ -285,12 +293,16 @@ func (p *Pilot) orderAutomatically(o *outlook) string {
 	founder := o.statuses(func(st *status) bool { return st.Run == due.Founder })[0]
 	switch {
 	case founder.Failure.Text != "" && (founder != o.self || o.now.Before(p.retryAt)):
-		return fmt.Sprintf("%s has failed to create the new cluster, and will try again: %s", founder.title(), founder.Failure.Text)
+		return fmt.Sprintf(
+			"%s has failed to create the new cluster, and will try again: %s",
+			founder.title(),
+			founder.Failure.Text,
+		)
 	case founder != o.self:
 		return fmt.Sprintf("%s is due to create the new cluster, if its flags allow that too", founder.title())
 	}
 	due.Cluster, due.Basis = base.ClusterID(p.cfg.NewID()), o.basis()
-	p.accept(due)
+	p.hold(due)
 	return ""
 }
 
@@ -448,7 +460,11 @@ func (p *Pilot) build(ctx context.Context, o *order, plan bootstrap.Plan) error 
 			return err
 		}
 		point := o.backup.point
-		t.Plan.Origin = base.Origin{Reason: base.ReasonBackupRestore, Parent: point.Generation, BranchRevision: point.Revision}
+		t.Plan.Origin = base.Origin{
+			Reason:         base.ReasonBackupRestore,
+			Parent:         point.Generation,
+			BranchRevision: point.Revision,
+		}
 		return restore.FromBackup(ctx, t, o.backup.repository, point)
 	}
 	return p.withSurvivor(ctx, func(survivor *lostquorum.Survivor) error {
@@ -480,5 +496,7 @@ func (p *Pilot) checkUnprotected(ctx context.Context, o *order) error {
 	if err := state.Close(); err != nil || !protected {
 		return err
 	}
-	return errors.New("the latest backup has authentication enabled, so not everyone may restore an earlier one; " + advice)
+	return errors.New(
+		"the latest backup has authentication enabled, so not everyone may restore an earlier one; " + advice,
+	)
 }

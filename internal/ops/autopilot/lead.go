@@ -93,7 +93,7 @@ func (r *roster) nextChange() (change *Change, obstacle string) {
 		return nil, fmt.Sprintf("two machines run as member %s, because a data directory was copied; "+
 			"stop the copy and empty its data directory", titleOf(twins[0].Member))
 	}
-	if r.count(isListedVoter) == 0 {
+	if r.count(func(m *rosterEntry) bool { return m.seat != "" }) == 0 {
 		return nil, "no voter is in --peers; replace the machines in several steps, so that each list keeps a voter"
 	}
 	steps := []func() (*Change, string){r.removeDisplaced, r.move, r.removeUnlisted, r.promote, r.addLearner}

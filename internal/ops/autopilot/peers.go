@@ -94,14 +94,17 @@ func (p *Pilot) ask(ctx context.Context) *survey {
 		}
 	}
 	// An empty peer learns from the others where else the members are.
-	others := unlistedURLs(s.list, nil, s.statuses(func(st *status) bool { return slices.Contains(s.list, st.Address) })...)
+	others := unlistedURLs(
+		s.list,
+		nil,
+		s.statuses(func(st *status) bool { return slices.Contains(s.list, st.Address) })...)
 	p.mu.Lock()
 	p.mu.others = others
 	p.mu.Unlock()
 	return s
 }
 
-// unlistedURLs returns the known URLs and those of the peers' members, without the listed ones.
+// unlistedURLs returns the known URLs and the URLs of the peers' members, without the listed ones.
 func unlistedURLs(list, known []string, peers ...*status) []string {
 	urls := slices.Clone(known)
 	for _, st := range peers {

@@ -50,6 +50,8 @@ type Config struct {
 	List func() ([]string, error)
 	// PeerURLs are the advertised peer URLs. If there are none, the listed URL at which the peer finds itself is used.
 	PeerURLs []string
+	// Listening is the value of --listen-peer-urls, for messages.
+	Listening string
 	// RestartOnMove is set if the member's client URLs depend on Start.Address.
 	RestartOnMove bool
 	MaxLearners   int
@@ -105,7 +107,7 @@ type Start struct {
 type Member interface {
 	Info() Info
 	IsRemoved(base.MemberID) bool
-	// IsRoot reports whether the credentials are those of a stored user with the root role.
+	// IsRoot reports whether the credentials belong to a stored user with the root role.
 	IsRoot(Credentials) bool
 	// Dial makes raft connect to another member at the given URLs, whatever the membership says.
 	Dial(id base.MemberID, urls []string)
@@ -165,27 +167,33 @@ type Pilot struct {
 	closed              atomic.Bool // the member's cluster has not opened yet
 	vetted              atomic.Bool // a survey since the member started has shown no reason to stop it
 
-	// These fields belong to the goroutine that calls Run.
-	member     Member // nil if it is not running
-	startedAt  string // the Start.Address of the member
-	stopIdle   func() // nil unless the host is idle
-	halt       *Halt
-	record     record
-	saved      record
-	unread     []string // a changed list that has been read only once
-	listErr    error
-	timers     timers
-	horizon    horizon
-	detours    map[base.MemberID]bool // members that are dialed at another URL than their registered one
-	order      *order
-	retryAt    time.Time // when a failed automatic order may be repeated
-	leaveAt    time.Time // when a failed attempt to set the files aside may be repeated
-	hurry      bool      // the next round follows after quickPause
-	restartAt  time.Time // when a damaged member may be restarted again
-	examineAt  time.Time // when this survivor may read its data again
+	// These fields belong to the goroutine that calls Run. There is a member, or a halt, or the disk is empty.
+	member    Member
+	startedAt string // the Start.Address of the member
+	halt      *Halt
+	stopIdle  func() // nil unless the host is idle
+
+	record, saved record // as it should be, and as it is on disk
+	writable      bool   // the data directory has passed the probe
+
+	unread  []string // a changed list that has been read only once
+	listErr error
+
+	timers  timers
+	horizon horizon
+	detours map[base.MemberID]bool // members that are dialed at another URL than their registered one
+	order   *order
+	hurry   bool // the next round follows after quickPause
+
+	// These steps are costly, so they are not repeated before the given time.
+	retryAt    time.Time // an automatic order that has failed
+	leaveAt    time.Time // setting the files aside, if that has failed
+	restartAt  time.Time // restarting a damaged member
+	examineAt  time.Time // reading this survivor's data
 	examineErr error
-	logged     string
-	loggedAt   time.Time
+
+	logged   string // the state and reason that were logged last
+	loggedAt time.Time
 
 	mu struct {
 		sync.Mutex
@@ -201,6 +209,11 @@ type Pilot struct {
 
 // New returns a Pilot. It starts no goroutines.
 func New(cfg Config) *Pilot {
+	if cfg.Policy.BootstrapUntil.Sub(cfg.Clock.Now()) > maxPermit {
+		cfg.Policy.permitVoid = true
+		cfg.Logger.Warn("autopilot: --bootstrap-until is more than 7 days ahead, so this process ignores it; " +
+			"correct it, or a process that starts in the last 7 days before that time will use it")
+	}
 	p := &Pilot{
 		cfg:       cfg,
 		token:     fmt.Sprintf("%.16x", sha256.Sum256([]byte("keelson peers "+cfg.Token))),
@@ -400,10 +413,8 @@ func (p *Pilot) inspect() error {
 		p.halt = nil
 	}
 	kept, misconfigured := p.disk.kept(), ""
-	if empty && p.cfg.CheckUsers != nil {
-		if err := p.cfg.CheckUsers(); err != nil {
-			misconfigured = "--auth-file cannot be used: " + err.Error()
-		}
+	if empty {
+		misconfigured = p.checkSetup()
 	}
 	p.publish(func(st *status) {
 		if empty && !st.Empty {
@@ -415,6 +426,24 @@ func (p *Pilot) inspect() error {
 		st.Empty, st.Kept, st.Misconfigured = empty, kept, misconfigured
 	})
 	return err
+}
+
+// checkSetup returns why this empty peer could not serve as a member, or "" if it could. A new cluster would otherwise
+// be created, and never open.
+func (p *Pilot) checkSetup() string {
+	if !p.writable {
+		if err := p.disk.probe(); err != nil {
+			return "the data directory is not writable: " + err.Error()
+		}
+		p.writable = true
+	}
+	if p.cfg.CheckUsers == nil {
+		return ""
+	}
+	if err := p.cfg.CheckUsers(); err != nil {
+		return "--auth-file cannot be used: " + err.Error()
+	}
+	return ""
 }
 
 // loadRecord reads the record of a member that is about to start.

@@ -55,7 +55,8 @@ func (p *Pilot) steer(ctx context.Context, s *survey) error {
 func (p *Pilot) steerEmpty(ctx context.Context, s *survey) error {
 	if s.self.Address == "" {
 		p.publish(func(st *status) { st.Wants = 0 })
-		p.report(control.Waiting, notListed+s.hintForUnlisted())
+		reason := fmt.Sprintf("%s (--listen-peer-urls is %s)%s", notListed, p.cfg.Listening, s.hintForUnlisted())
+		p.report(control.Waiting, reason)
 		return nil
 	}
 	if inviter := s.invitation(); inviter != nil {
@@ -297,7 +298,8 @@ func (p *Pilot) lead(ctx context.Context, s *survey) (obstacle string, tolerance
 			change.Action, titleOf(change.Member), err), r.tolerance()
 	}
 	p.count(change.Action)
-	p.cfg.Logger.Info(fmt.Sprintf("autopilot: "+changeTexts[change.Action]+", because %s", titleOf(change.Member), change.why),
+	p.cfg.Logger.Info(
+		fmt.Sprintf("autopilot: "+changeTexts[change.Action]+", because %s", titleOf(change.Member), change.why),
 		fields...)
 	p.hurry = true
 	return "", r.tolerance()

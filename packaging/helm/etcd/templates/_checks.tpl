@@ -56,7 +56,7 @@
 {{- $until := .Values.bootstrapUntil }}
 {{- if not (has $until (list "" "never" "always")) }}
   {{- if (mustToDate "2006-01-02T15:04:05Z07:00" $until).After (now | dateModify "168h") }}
-  bootstrapUntil is more than 7 days ahead, so members would refuse to start. Choose an earlier time.
+  bootstrapUntil is more than 7 days ahead, so members would ignore it. Choose an earlier time.
   {{- end }}
 {{- end }}
 {{- end }}
