@@ -3,7 +3,6 @@ package app
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -144,12 +143,17 @@ func (m *Member) end(err error) bool {
 	}
 }
 
-var errOutlived = errors.New("this member belongs to the cluster before the recovery")
+// outlivedError ends a member whose cluster was recovered without it at the given time.
+type outlivedError struct{ recovered string }
+
+func (e outlivedError) Error() string {
+	return "this member belongs to the cluster before the recovery of " + e.recovered
+}
 
 // outlivedBy stops a member whose cluster lost its quorum and was recovered without this member.
 func (m *Member) outlivedBy(recovered string) {
 	err := &errs.Advice{
-		Err: fmt.Errorf("%w of %s", errOutlived, recovered),
+		Err: outlivedError{recovered},
 		Next: "empty its data directory, and let it join the new cluster: " +
 			"etcdctl member add, then --initial-cluster-state=existing",
 	}

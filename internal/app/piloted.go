@@ -18,6 +18,7 @@ import (
 	"keelson/internal/server/membersvc"
 	"keelson/internal/state/auth"
 	"keelson/internal/state/membership"
+	"keelson/internal/storage/encryption"
 )
 
 // piloted is a running member as autopilot sees it.
@@ -71,7 +72,9 @@ func asHalt(err error) error {
 		halt.Kind, halt.Err = autopilot.LostLog, errors.New(lost.Reason)
 	case isLost:
 		halt.Err = fmt.Errorf("%s. This disk may have the only copy of acknowledged writes", lost.Reason)
-	case errors.Is(err, errOutlived), errors.Is(err, errNoRaftLog), errors.Is(err, errNoKeyring):
+	case errors.Is(err, encryption.ErrWrongKey):
+		halt.Err = errors.New("some of its files were encrypted by an earlier member, as happens if a disk is mounted late")
+	case errors.As(err, new(outlivedError)), errors.Is(err, errNoRaftLog), errors.Is(err, errNoKeyring):
 	default:
 		return err
 	}

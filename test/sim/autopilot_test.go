@@ -442,7 +442,7 @@ func TestAutopilotMemberWithData(t *testing.T) {
 			f.hide(m...)
 			f.create()
 			f.reveal(m[2])
-			f.waits(decisionTime, m[2], "Nothing was changed")
+			f.waits(decisionTime, m[2], "most other peers have the data of")
 			f.wipe(m[1])
 			f.powerOn(m[1])
 			f.waits(decisionTime, m[1], "Where the data is not wanted")
@@ -509,7 +509,7 @@ func TestAutopilotWithoutLeader(t *testing.T) {
 			f.partition(m[0])
 			f.relist(m[:1])
 			f.tell(m[0])
-			f.waits(tooLong, m[0], "is not in --peers, so it may still have its data")
+			f.waits(tooLong, m[0], "so its own may still exist")
 		}},
 		{"the cluster runs elsewhere", fleetFlags{size: 1, backups: true, recoverAfter: shortRecoverAfter},
 			func(f *fleet, _ []*machine) {

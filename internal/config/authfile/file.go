@@ -65,11 +65,12 @@ func (f *File) Digest() string {
 // IsRoot reports whether the credentials prove that a client is a user to whom the file gives the root role. It is for
 // members that have no store of users yet.
 //
-// A user with a password must present that password. A user without one must present a certificate in its name:
-// commonName is the common name of the client's verified certificate, or "" if there is none. If user is empty, the
-// certificate alone names the user. The caller should limit the rate of attempts, because the check is fast.
+// A named user must present its password or, if it has none, a certificate in its name: commonName is the common name
+// of the client's verified certificate, or "" if there is none. If user is empty, the certificate alone names and proves
+// the user, as on a running member. The caller should limit the rate of attempts, because the check is fast.
 func (f *File) IsRoot(user, password, commonName string) bool {
-	if user == "" {
+	byCertificate := user == ""
+	if byCertificate {
 		user = commonName
 	}
 	var found User
@@ -81,7 +82,7 @@ func (f *File) IsRoot(user, password, commonName string) bool {
 	// Comparing hashes hides the length of the password, too.
 	got, want := sha256.Sum256([]byte(password)), sha256.Sum256([]byte(found.Password))
 	proved := subtle.ConstantTimeCompare(got[:], want[:]) == 1
-	if found.Password == "" {
+	if byCertificate || found.Password == "" {
 		proved = commonName == user
 	}
 	return proved && slices.Contains(found.Roles, root)

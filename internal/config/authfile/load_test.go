@@ -133,6 +133,7 @@ func TestIsRoot(t *testing.T) {
 		{"root", "pw", "viewer", true},
 		{"apiserver", "", "apiserver", true},
 		{"", "", "apiserver", true},
+		{"", "", "root", true},
 		{"root", "wrong", "", false},
 		{"root", "", "root", false},
 		{"app", "pw", "", false},

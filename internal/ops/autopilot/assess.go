@@ -186,6 +186,10 @@ func (s *survey) runningVoters(holders []*status) (running, voters int) {
 func planRecovery(survivors []*status, backups *backupView, now time.Time) (*lostquorum.Plan, *control.Error) {
 	var reports []lostquorum.Report
 	for _, st := range survivors {
+		if st.Report == nil && st.Unreadable != "" {
+			return nil, rejected("the cluster has lost its quorum, and %s cannot read its data: %s. Fix that or, "+
+				"to do without that data, move its data directory away", st.title(), st.Unreadable)
+		}
 		if st.Report == nil || st.Report.Member != st.Member.String() {
 			return nil, notYet("the cluster has lost its quorum, and %s is examining its data", st.title())
 		}
@@ -207,6 +211,10 @@ func planRecovery(survivors []*status, backups *backupView, now time.Time) (*los
 	if notNeeded, ok := errors.AsType[*lostquorum.NotNeededError](err); ok {
 		return nil, rejected("there is no leader, although the data of a majority is intact (%v); "+
 			"see the status and the logs of those members", notNeeded.Start)
+	}
+	if errors.Is(err, lostquorum.ErrNoData) {
+		return nil, rejected("the cluster has lost its quorum, and no remaining disk has usable data. Move the files " +
+			"away as each member's status says, and run etcdctl cluster init with --from-backup or --from-snapshot")
 	}
 	if err != nil {
 		return nil, rejected("the cluster has lost its quorum, and cannot be recovered from the remaining disks: %v", err)
@@ -248,7 +256,11 @@ type outlook struct {
 
 // automatic returns the order that the policy calls for. If none is due, it returns why the peers wait.
 func (o *outlook) automatic() (*order, string) {
-	found := emptyPeers(len(o.list)-len(o.survivors), len(o.list))
+	empty := len(o.statuses(func(st *status) bool { return st.Empty && slices.Contains(o.list, st.Address) }))
+	found := emptyPeers(empty, len(o.list))
+	if empty == 0 {
+		found = "too few of its voters are left"
+	}
 	if i := slices.IndexFunc(o.survivors, func(st *status) bool { return !st.Running }); i >= 0 {
 		found = fmt.Sprintf("%s cannot run with its files (see its log)", o.survivors[i].title())
 	}

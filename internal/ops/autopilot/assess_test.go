@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"keelson/internal/base"
 	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/ops/backup"
 	"keelson/internal/ops/lostquorum"
@@ -195,6 +196,11 @@ func TestProposeRecovery(t *testing.T) {
 		{"a wrong key", "dee", nil, changed(func(b *backupView) { b.latestErr = errors.New("foreign") }), false, "rejected"},
 		{"a silent store", "dee", nil, changed(func(b *backupView) { b.catalog = nil }), false, "rejected"},
 		{"a later generation", "dee", nil, changed(func(b *backupView) { b.latest.Generation = 2 }), false, "rejected"},
+		{"the parent's backups", "dee", on("a", func(st *status) {
+			st.Report.Lineage.Generation = base.Generation{ID: 2, Parent: 1, BranchRevision: 50}
+		}), quietBackups(), false, "created from the data of a"},
+		{"an unreadable survivor", "dee", on("a", func(st *status) { st.Report, st.Unreadable = nil, "EIO" }), nil, false,
+			"rejected: the cluster has lost its quorum, and a (a:2380) cannot read its data: EIO"},
 		{"a replaced cluster", "dde", on("ab", outdated), nil, false, "All writes to its replacement are lost"},
 		{"a removed member is the newest", "dde", all(on("a", stopped), on("b", stopped, func(st *status) {
 			st.Report.Removed, st.Report.Index, st.Report.Committed = true, 20, 20

@@ -120,7 +120,7 @@ func (p *Pilot) authorizedSurvey(ctx context.Context, c Credentials) (*survey, *
 	if guarded := s.statuses(func(st *status) bool { return st.Auth }); len(guarded) > 0 {
 		return nil, &control.Error{Kind: control.Elsewhere, Message: fmt.Sprintf(
 			"the cluster has authentication enabled, and %s cannot check credentials; send the command to %s",
-			self.Name, guarded[0].title())}
+			self.Name, guarded[0].endpoint())}
 	}
 	return s, nil
 }
@@ -405,9 +405,15 @@ func (b *backupView) doubtAbout(plan *lostquorum.Plan) string {
 	case b.latestErr != nil:
 		return fmt.Sprintf("the backups may be newer than the surviving data, but the latest one cannot be determined, "+
 			"perhaps because the key is wrong (%v)", b.latestErr)
+	case b.latest.Generation == plan.Lineage.Parent && b.latest.Revision <= plan.Lineage.BranchRevision:
+		return "" // The survivors' cluster began with that data, and has made no backup yet.
+	case b.latest.Generation != plan.Lineage.ID && slices.Contains(b.ancestry(b.latest.Generation), plan.Lineage.ID):
+		return fmt.Sprintf("the latest backup, %s, is from a cluster that replaced the surviving disks; to restore it, "+
+			"move their data directories away and run etcdctl cluster init --from-backup", b.latest.Point)
 	case b.latest.Generation != plan.Lineage.ID:
-		return fmt.Sprintf("the latest backup, %s, belongs to another generation than the surviving disks, which are "+
-			"probably out of date; to restore it, empty them and run etcdctl cluster init --from-backup", b.latest.Point)
+		return fmt.Sprintf("the surviving disks belong to generation %s, which began at %s, but the latest backup is "+
+			"%s of %s; each may have writes that the other lacks",
+			plan.Lineage.ID, backup.FormatTime(plan.Lineage.Began), b.latest.Point, b.latest.Time)
 	case plan.Backup != nil && !b.readable:
 		return fmt.Sprintf("the backups reach revision %s and are newer than the surviving data, but they are encrypted; "+
 			"pass --identity to use them", humanize.Comma(plan.Backup.Revision))

@@ -60,10 +60,13 @@ func (s *survey) describe() *control.Status {
 
 // summarizeOutage returns the summary for peers that have no leader.
 func (s *survey) summarizeOutage(conflict string) string {
+	if conflict != "" {
+		return "There is more than one cluster: " + conflict + "."
+	}
 	if busy := s.statuses(func(st *status) bool { return st.Order != nil }); len(busy) > 0 {
 		return "The cluster is not open yet: " + busy[0].Reason + "."
 	}
-	return "No cluster is serving: " + cmp.Or(conflict, s.self.Reason, "there is no leader") + "."
+	return "No cluster is serving: " + cmp.Or(s.self.Reason, "there is no leader") + "."
 }
 
 // sharedName returns a name that two members have, or "" if there is none.

@@ -127,21 +127,70 @@ func (s *survey) hasOutlived(successor *status) bool {
 // reasonToStop returns why this peer's member must not run although it could, or nil if there is no such reason.
 // Stopping changes no files, so it needs less proof than leaving does.
 func (s *survey) reasonToStop() *Halt {
-	self := s.self
-	own, _ := self.member(self.Member)
+	own, _ := s.self.member(s.self.Member)
 	for _, r := range s.responses {
 		other := r.status
 		switch {
-		case other == nil || other.Run == self.Run:
-		case r.seated() && other.hasReplaced(self, own):
+		case other == nil || other.Run == s.self.Run:
+		case r.seated() && other.hasReplaced(s.self, own):
 			return &Halt{Kind: replaced, Err: fmt.Errorf("%s has shown that %s replaced this member's cluster",
 				other.title(), other.history())}
-		case other.Running && other.Member == self.Member && other.sameCluster(&self.Identity) &&
-			slices.Contains(own.PeerURLs, r.url) && !s.respondsAt(self, own.PeerURLs):
-			return &Halt{Err: fmt.Errorf("its data directory is a copy, and the original runs at %s", address(r.url))}
+		case s.isTwin(other) && s.outranks(other, s.self, own):
+			return &Halt{Kind: yielding, witness: r.url, Err: fmt.Errorf("a data directory was copied, so %s runs as the "+
+				"same member, with data that is no older", other.title())}
+		case r.seated() && s.isOutnumberedBy(other):
+			return &Halt{Kind: yielding, witness: r.url, Err: fmt.Errorf("it has the data of %s, but %s and most other "+
+				"peers have the data of %s. To use this data instead, empty the other peers",
+				s.self.history(), other.title(), other.history())}
 		}
 	}
 	return nil
+}
+
+// mayResume reports whether a member has stopped in favor of a peer that now shows that there is no need. A peer that
+// does not respond may well be running.
+func (s *survey) mayResume(halt *Halt) bool {
+	return halt.is(yielding) && slices.ContainsFunc(s.responses, func(r response) bool {
+		return r.url == halt.witness && r.status != nil && !s.isTwin(r.status) && !s.isOutnumberedBy(r.status)
+	})
+}
+
+// isTwin reports whether another process runs as this peer's member.
+func (s *survey) isTwin(other *status) bool {
+	return other.Run != s.self.Run && other.Running && other.Member == s.self.Member && other.sameCluster(&s.self.Identity)
+}
+
+// outranks reports whether the first of two processes with the same member should go on. A listed machine comes first,
+// because the list says where the member belongs, then the newer data, and then the registered address.
+func (s *survey) outranks(a, b *status, m membership.Member) bool {
+	rank := func(st *status) []int64 {
+		listed, registered := int64(0), int64(0)
+		if slices.Contains(s.list, st.Address) {
+			listed = 1
+		}
+		if s.respondsAt(st, m.PeerURLs) {
+			registered = 1
+		}
+		return []int64{listed, st.Revision, registered, int64(st.Run)}
+	}
+	// A member that is still replaying its log shows older data than it has.
+	return (b.Ready || rank(a)[0] != rank(b)[0]) && slices.Compare(rank(a), rank(b)) > 0
+}
+
+// isOutnumberedBy reports whether a majority of the peers belongs to another open cluster, the given peer's. This peer's
+// cluster can then commit only if it was open under another list, and clients would see two histories.
+func (s *survey) isOutnumberedBy(other *status) bool {
+	own, _ := other.member(other.Member)
+	if s.self.Closed || other.Cluster == 0 || other.sameCluster(&s.self.Identity) || s.self.hasReplaced(other, own) {
+		return false
+	}
+	seats := 0
+	for _, r := range s.listed() {
+		if r.seated() && r.status.sameCluster(&other.Identity) && !r.status.Closed && !r.status.Replaced {
+			seats++
+		}
+	}
+	return seats >= membership.Quorum(len(s.list))
 }
 
 // hasReplaced reports whether this peer's cluster has taken over from the given member's, on that member's own machine.

@@ -1,6 +1,7 @@
 package autopilot
 
 import (
+	"strings"
 	"testing"
 
 	"keelson/internal/base"
@@ -136,25 +137,56 @@ func TestReasonToLeave(t *testing.T) {
 func TestReasonToStop(t *testing.T) {
 	neverRan := func(st *status) { st.Members[1].ClientURLs = nil }
 	copyOf := func(id base.MemberID) func(*status) { return func(st *status) { st.Member = id } }
+	newer := func(st *status) { st.Revision = 7 }
+	replaying := func(st *status) { st.Ready = false }
 	for _, c := range []struct {
 		name, picture string
 		edit          edit
 		want          string
 	}{
-		{"healthy", "Lff", nil, "runs"},
+		{"healthy", "Lff", nil, ""},
 		{"a successor has run here", "LfX", on("c", successor, leaderless, pair), "replaced this member's cluster"},
-		{"the successor never opened", "LfX", on("c", successor, pair, closed), "runs"},
-		{"the successor has only listed this machine", "LfX", on("c", successor, pair, neverRan), "runs"},
-		{"the successor runs elsewhere", "LfX", on("c", successor), "runs"},
-		{"an unrelated cluster has run here", "LfX", on("c", pair), "runs"},
-		{"this is the copy", "fLf", on("a", copyOf(3)), "the original runs at c:2380"},
-		{"this is the original", "fLf", on("c", copyOf(1)), "runs"},
+		{"the successor never opened", "LfX", on("c", successor, pair, closed), ""},
+		{"the successor has only listed this machine", "LfX", on("c", successor, pair, neverRan), ""},
+		{"the successor runs elsewhere", "LfX", on("c", successor), ""},
+		{"an unrelated cluster has run here", "LfX", on("c", pair), ""},
+		{"this is the copy", "fLf", on("a", copyOf(3)), "c (c:2380) runs as the same member"},
+		{"this is the original", "fLf", on("c", copyOf(1)), ""},
+		{"the copy has newer data", "fLf", on("a", copyOf(3), newer), ""},
+		{"the original has older data", "fLf", on("c", copyOf(1), newer), "runs as the same member"},
+		{"it has yet to replay its log", "fLf", all(on("c", copyOf(1), newer), on("a", replaying)), ""},
+		{"the member has moved here", "fLf|f", all(on("a", copyOf(4)), on("d", newer)), ""},
+		{"another cluster has most peers", "XLf", nil, "most other peers have the data of cluster 1"},
+		{"that cluster never opened", "XLf", on("bc", closed), ""},
+		{"that cluster was replaced", "XLf", on("bc", outdated), ""},
 	} {
-		got := "runs"
+		got := ""
 		if halt := edited(c.picture, c.edit).reasonToStop(); halt != nil {
 			got = halt.Error()
 		}
-		wantText(t, c.name, got, c.want)
+		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: the reason to stop is %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestMayResume(t *testing.T) {
+	twin := on("c", func(st *status) { st.Member = 1 })
+	for _, c := range []struct {
+		name, picture string
+		edit          edit
+		want          bool
+	}{
+		{"the twin runs", "dLf", twin, false},
+		{"the twin has stopped too", "dLf", all(twin, on("c", stopped)), true},
+		{"the twin does not respond", "dL.", nil, false},
+		{"the twin was emptied", "dLe", nil, true},
+		{"the other cluster has lost its leader", "Xdd", nil, false},
+		{"the other cluster was emptied", "Xee", nil, true},
+	} {
+		if got := edited(c.picture, c.edit).mayResume(&Halt{Kind: yielding, witness: urlOf(2)}); got != c.want {
+			t.Errorf("%s: mayResume = %v, want %v", c.name, got, c.want)
+		}
 	}
 }
 

@@ -238,18 +238,29 @@ func (p *Pilot) examine(ctx context.Context, s *survey) {
 	if r := s.self.Report; r != nil && (r.Data == lostquorum.Whole || p.member == nil || now.Before(p.examineAt)) {
 		return
 	}
+	if p.halt.is(lostDisk) { // Half of a member's files are of no more use than none.
+		p.publish(func(st *status) {
+			st.Report = &lostquorum.Report{
+				Version: lostquorum.ReportVersion, Member: st.Member.String(), Name: st.Name, Cluster: st.Cluster.String(),
+				Lineage: st.Lineage, Data: lostquorum.Damaged, Damage: p.halt.Error(),
+			}
+		})
+		return
+	}
 	if s.self.Report == nil && p.examineErr != nil && now.Before(p.examineAt) {
 		return
 	}
 	p.examineAt = now.Add(retryPause)
 	p.examineErr = p.withSurvivor(ctx, func(survivor *lostquorum.Survivor) error {
 		report := survivor.Report
-		p.publish(func(st *status) { st.Report = &report })
+		p.publish(func(st *status) { st.Report, st.Unreadable = &report, "" })
 		return nil
 	})
-	if p.examineErr != nil && ctx.Err() == nil {
-		p.cfg.Logger.Error("autopilot: cannot examine this member's data for a recovery", zap.Error(p.examineErr))
+	if p.examineErr == nil || ctx.Err() != nil {
+		return
 	}
+	p.cfg.Logger.Error("autopilot: cannot examine this member's data for a recovery", zap.Error(p.examineErr))
+	p.publish(func(st *status) { st.Unreadable = p.examineErr.Error() })
 }
 
 // withSurvivor reads this member's data without changing it.

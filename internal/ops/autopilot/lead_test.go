@@ -104,7 +104,8 @@ func TestLead(t *testing.T) {
 
 		{"a free seat", "Lfn", nil, nil, "after 0s: add_learner c at c:2380"},
 		{"a joiner at the wrong address", "Lfn", on("c", lost), nil, "nothing"},
-		{"a full cluster", "Lfn|f", all(registered(4, urlOf(1)), on("d", leaderless)), nil, "a listed voter for every peer"},
+		{"a full cluster", "Lfn|f", all(registered(4, urlOf(1)), on("b", lost)), nil, "a listed voter for every peer"},
+		{"a voter has moved out of the list", "Lfn|f", registered(4, urlOf(1)), nil, "add_learner c"},
 		{"one learner at a time", "Lffln", on("d", func(st *status) { st.Ready = false }), nil, "--max-learners is 1"},
 		{"a stuck learner", "Lff,n", nil, nil, "after 5m0s: remove d"},
 		{"a learner that has caught up", "Lfl", nil, nil, "after 10s: promote c"},

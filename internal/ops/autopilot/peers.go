@@ -93,11 +93,19 @@ func (p *Pilot) ask(ctx context.Context) *survey {
 			r.status = s.self
 		}
 	}
+	// A member stays in sight where it responds, even if that URL leaves the list before it has been registered.
+	var sightings []string
+	for _, r := range s.responses {
+		if r.status == nil || !r.status.sameCluster(&s.self.Identity) {
+			continue
+		}
+		if _, isMember := s.self.member(r.status.Member); isMember {
+			sightings = append(sightings, r.url)
+		}
+	}
 	// An empty peer learns from the others where else the members are.
-	others := unlistedURLs(
-		s.list,
-		nil,
-		s.statuses(func(st *status) bool { return slices.Contains(s.list, st.Address) })...)
+	listed := s.statuses(func(st *status) bool { return slices.Contains(s.list, st.Address) })
+	others := append(sightings, unlistedURLs(s.list, nil, listed...)...)
 	p.mu.Lock()
 	p.mu.others = others
 	p.mu.Unlock()

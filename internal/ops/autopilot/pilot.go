@@ -126,6 +126,8 @@ type Member interface {
 type Halt struct {
 	Kind HaltKind
 	Err  error
+
+	witness string // the URL of the peer that a member is yielding to
 }
 
 func (h *Halt) Error() string { return h.Err.Error() }
@@ -152,6 +154,8 @@ const (
 	lostDisk
 	// replaced means that another cluster has taken over from the member's.
 	replaced
+	// yielding means that the member could run, but must not while another peer does.
+	yielding
 )
 
 // Pilot manages one peer. Its exported methods may be called from any goroutine.
@@ -363,7 +367,9 @@ func (p *Pilot) stopIfDue(s *survey) bool {
 	}
 	halt := s.reasonToStop()
 	if halt == nil {
-		p.vetted.Store(true)
+		if s.self.Ready || len(s.statuses(s.isTwin)) == 0 { // Twins are compared once they have replayed their logs.
+			p.vetted.Store(true)
+		}
 		return false
 	}
 	p.stopMember()
@@ -432,7 +438,8 @@ func (p *Pilot) inspect() error {
 // be created, and never open.
 func (p *Pilot) checkSetup() string {
 	if !p.writable {
-		if err := p.disk.probe(); err != nil {
+		// A full disk is no mistake in the setup, and the other peers can begin while space is being freed.
+		if err := p.disk.probe(); err != nil && !errors.Is(err, vfs.ErrNoSpace) {
 			return "the data directory is not writable: " + err.Error()
 		}
 		p.writable = true

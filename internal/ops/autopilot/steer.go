@@ -177,6 +177,11 @@ func (h *Halt) kindOr(other HaltKind) HaltKind {
 
 // steerHalted handles a peer whose member cannot run.
 func (p *Pilot) steerHalted(ctx context.Context, s *survey) error {
+	if s.mayResume(p.halt) {
+		p.cfg.Logger.Info("autopilot: starting the member again, because the reason to stop it is gone")
+		p.halt, p.hurry = nil, true
+		return nil
+	}
 	if len(s.liveClusters()) == 0 && s.self.Member != 0 {
 		return p.steerLeaderless(ctx, s)
 	}

@@ -110,6 +110,8 @@ type status struct {
 	Tolerance int `json:"tolerance,omitzero"`
 	// Report describes the peer's data. It is present while the cluster needs a recovery.
 	Report *lostquorum.Report `json:"report,omitempty"`
+	// Unreadable says why the last attempt to make a report has failed, if it has.
+	Unreadable string `json:"unreadable,omitempty"`
 
 	// Order is an order that the peer holds, and Founding means that the peer is carrying it out.
 	Order    *request `json:"order,omitempty"`
@@ -271,6 +273,10 @@ func (s *survey) place(m membership.Member) placement {
 	if atRegistered {
 		p.detour = ""
 	}
+	isTaken := func(r response) bool { return r.url == p.seat && r.seated() && r.status.Run != p.status.Run }
+	if p.detour != "" && slices.ContainsFunc(s.listed(), isTaken) {
+		p.seat = "" // It has moved to an unlisted address, and another peer has its former one.
+	}
 	return p
 }
 
@@ -316,6 +322,14 @@ func (st *status) title() string {
 		return st.Name
 	}
 	return fmt.Sprintf("%s (%s)", st.Name, address(st.Address))
+}
+
+// endpoint names a peer in messages that tell the operator where to send a command.
+func (st *status) endpoint() string {
+	if own, _ := st.member(st.Member); len(own.ClientURLs) > 0 {
+		return fmt.Sprintf("%s (--endpoints %s)", st.Name, own.ClientURLs[0])
+	}
+	return st.Name
 }
 
 // titleOf names a member in messages.
