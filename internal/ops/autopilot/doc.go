@@ -12,11 +12,12 @@
 //
 //	survey.go    what a peer publishes, and which member runs at which address
 //	lead.go      the leader's next change of the membership
-//	follow.go    which cluster an empty peer joins, and when a member gives up its files
+//	follow.go    which cluster an empty peer joins, and when a member stops or gives up its files
 //	assess.go    whether a new cluster may be created when there is no leader, and from what
 //
 // # Actions
 //
+//	host.go      the configuration, and what a Pilot needs from the process
 //	pilot.go     the loop, which starts and stops the member
 //	steer.go     carries out the decisions about an existing cluster
 //	found.go     creates a cluster: empty, from a backup, from a snapshot or from a surviving disk
@@ -24,10 +25,11 @@
 //	backups.go   watches the backup repository for signs of life
 //	peers.go     the request between peers
 //	commands.go  the requests of `etcdctl cluster`
+//	describe.go  the result of `etcdctl cluster status`
 //
 // # Files
 //
-//	<data-dir>/member/autopilot        whether the cluster has opened, as JSON
+//	<data-dir>/member/autopilot        whether the cluster has opened, and what it replaced, as JSON
 //	<data-dir>/member.founding/        the first member of a new cluster, while it is being built
 //	<data-dir>/member.before-<time>/   files that were set aside
 //	<data-dir>/member.upload           a snapshot that is being received, encrypted with a temporary key
