@@ -99,7 +99,7 @@ func (p *piloted) Info() autopilot.Info {
 		Applied: s.Applied(), Members: r.machine.Members.All(), Leader: leader,
 		Ready: isClosed(s.Ready()), Admits: !p.m.awaitsAdmission() && p.m.Closed.Check(nil) == nil,
 		Auth: r.machine.Auth.View().Enabled(), Revision: r.machine.KV.PublishedRevision(),
-		Problem: p.problem(),
+		Problem: p.problem(), BackedUp: p.m.Backups.HasSeenBackups(),
 	}
 }
 

@@ -12,6 +12,8 @@ import (
 	"keelson/internal/base/safetext"
 	"keelson/internal/config"
 	"keelson/internal/consensus/peerapi"
+	"keelson/internal/ops/autopilot"
+	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/ops/repair"
 	"keelson/internal/state/membership"
 	"keelson/internal/state/transfer"
@@ -102,7 +104,12 @@ func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 	out.Repairing = func(peers http.Handler) {
 		repaired = true
 		probes := startingPage(func() string { return waiting.Load().(string) })
-		n.serveWithoutMember(IdleHandlers{Peers: peers, Clients: probes, Metrics: probes})
+		h := IdleHandlers{Peers: peers, Clients: probes, Metrics: probes}
+		if f := out.flight; f != nil {
+			h.Peers = route(autopilot.PeerPath, f.pilot.PeerHandler(), peers)
+			h.Clients = out.Metrics.Guard.Handler("http", route(control.Prefix, commandHandler(n.cfg, f.pilot), probes))
+		}
+		n.serveWithoutMember(h)
 	}
 	n.member, err = StartMember(ctx, n.cfg, out)
 	if !repaired {

@@ -267,8 +267,8 @@ func (o *outlook) automatic() (*order, string) {
 	if len(o.survivors) > 0 {
 		found = "the cluster has lost its quorum: " + found
 	}
-	if problem := o.backups.problem(); problem != "" {
-		return nil, fmt.Sprintf("%s, and %s", found, problem)
+	if err := o.checkBackups(o.backups); err != nil {
+		return nil, fmt.Sprintf("%s, and %s", found, err.Message)
 	}
 	switch {
 	case len(o.survivors) > 0:
@@ -282,7 +282,8 @@ func (o *outlook) automatic() (*order, string) {
 	case o.now.Before(o.policy.BootstrapUntil) && !o.policy.mayBootstrap(o.now):
 		return nil, fmt.Sprintf("%s, but --bootstrap-until is more than 7 days ahead, and is ignored. %s", found, advice)
 	case len(kept) > 0:
-		return nil, fmt.Sprintf("%s, but %s has earlier data in %s. %s", found, kept[0].title(), kept[0].Kept[0], advice)
+		return nil, fmt.Sprintf("%s, but %s has earlier data in %s. To use it, stop that member and rename the directory "+
+			"to member. %s", found, kept[0].title(), kept[0].Kept[0], advice)
 	case !o.policy.mayBootstrap(o.now):
 		return nil, fmt.Sprintf("%s, and there is no backup. %s", found, advice)
 	case o.stable < settleTime:
@@ -326,6 +327,9 @@ func (o *outlook) recoverAutomatically(found string) (*order, string) {
 	switch {
 	case len(missing) > 0:
 		return wait("the voter %s is not in --peers, or its address has another disk, so its own may still exist", missing[0])
+	case slices.ContainsFunc(o.survivors, isUnusable):
+		return wait("%s has files that are missing or damaged, and may hold later writes",
+			o.survivors[slices.IndexFunc(o.survivors, isUnusable)].title())
 	case plan.Survivor.Removed:
 		return wait("%s has the newest data, but had been removed from the cluster", plan.Survivor.Name)
 	case slices.ContainsFunc(o.survivors, isReplaced):
@@ -343,6 +347,11 @@ func (o *outlook) recoverAutomatically(found string) (*order, string) {
 		return wait("%s", obstacle)
 	}
 	return recoveryOrder(plan, o.survivors, b), ""
+}
+
+// isUnusable reports whether a survivor may have writes that its report does not show.
+func isUnusable(st *status) bool {
+	return st.Report != nil && (st.HalfLost || st.Report.Data == lostquorum.Damaged)
 }
 
 func isReplaced(st *status) bool { return st.Replaced }

@@ -130,6 +130,18 @@ func TestAutomatic(t *testing.T) {
 		{"no report yet", "deede", func(o *outlook) { o.peer('d').Report = nil }, "is examining its data"},
 		{"another member's report", "dee", report('a', func(r *lostquorum.Report) { r.Member = "2" }), "is examining"},
 		{"a stopped majority", "dde", asIs, "the data of a majority is intact"},
+		{"damaged files", "dde", report('b', func(r *lostquorum.Report) { r.Data = lostquorum.Damaged }), "later writes"},
+		{"a missing raft log", "dee", func(o *outlook) { o.peer('a').HalfLost = true }, "may hold later writes"},
+		{"only another peer sees backups", "eee", func(o *outlook) { o.peer('c').Backups = "1" }, "c (c:2380) sees backups"},
+		{"another peer is still looking", "eee", func(o *outlook) { o.peer('c').Backups = unread }, "has yet to read"},
+		{"a peer that sees no backups", "eee", func(o *outlook) {
+			quiet(o)
+			o.peer('c').Backups = noBackups
+		}, "restore on a from the backup"},
+		{"backups have vanished", "dee", func(o *outlook) {
+			view(func(b *backupView) { b.catalog.Generations = nil })(o)
+			o.peer('a').BackedUp = true
+		}, "has had backups"},
 		{"a removed survivor", "dee", report('a', func(r *lostquorum.Report) { r.Removed = true }), "had been removed from the cluster"},
 		{"an unlisted voter", "dee|..", asIs, "the voter d is not in --peers"},
 		{"an unlisted learner", "dee|,", asIs, "recover on a"},

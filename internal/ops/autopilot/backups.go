@@ -9,6 +9,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/lifecycle"
+	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/ops/backup"
 )
 
@@ -31,6 +32,7 @@ type backupView struct {
 	err       error
 	latest    backup.Resolution
 	latestErr error
+	shared    bool // the repository has other current generations than the latest backup's
 	// quiet is for how long the repository has been readable and unchanged. If changed is set, that time began with a
 	// change rather than with the first reading.
 	quiet   time.Duration
@@ -53,6 +55,79 @@ func (b *backupView) problem() string {
 func (b *backupView) exist() bool {
 	holdsData := func(g *backup.Generation) bool { return len(g.Bases)+len(g.Logs)+len(g.Problems) > 0 }
 	return b != nil && b.catalog != nil && slices.ContainsFunc(b.catalog.Generations, holdsData)
+}
+
+// Values of a summary other than a generation. The summary is empty if there is no repository.
+const (
+	unread     = "unread"
+	unreadable = "unreadable"
+	noBackups  = "none"
+	ambiguous  = "ambiguous"
+)
+
+// summary returns the generation of the latest backup, or else why there is none.
+func (b *backupView) summary() string {
+	switch {
+	case b == nil:
+		return ""
+	case b.err != nil:
+		return unreadable
+	case b.catalog == nil:
+		return unread
+	case !b.exist():
+		return noBackups
+	case b.latestErr != nil:
+		return ambiguous
+	}
+	return b.latest.Generation.String()
+}
+
+// checkBackups returns an error unless this peer's view of the repository can be relied on. A share that is not mounted
+// looks like an empty repository, so the view must not lack anything that another peer sees or remembers.
+func (s *survey) checkBackups(b *backupView) *control.Error {
+	if problem := b.problem(); problem != "" {
+		return rejected("%s", problem)
+	}
+	const advice = "give all members the same backup flags and mount the share, or send the command to that peer"
+	for _, st := range s.statuses(func(st *status) bool { return slices.Contains(s.list, st.Address) }) {
+		switch {
+		case st.BackedUp && b != nil && !b.exist():
+			return rejected("the cluster has had backups, but %s is empty; is a share not mounted?", b.repository)
+		case st == s.self || st.Backups == "" || st.Backups == noBackups || st.Backups == b.summary():
+		case b.exist() && (st.Backups == unread || st.Backups == unreadable || st.Backups == ambiguous):
+		case b.exist() && slices.ContainsFunc(b.catalog.Generations, isNamed(st.Backups)):
+		case st.Backups == unread:
+			return notYet("%s has yet to read its backup repository", st.title())
+		case st.Backups == unreadable:
+			return rejected("%s cannot read its backup repository, which may hold backups", st.title())
+		default:
+			return rejected("%s sees backups that %s does not; %s", st.title(), s.self.Name, advice)
+		}
+	}
+	return nil
+}
+
+func isNamed(id string) func(*backup.Generation) bool {
+	return func(g *backup.Generation) bool { return g.ID.String() == id }
+}
+
+// within returns a view whose latest backup is that of the given generation, if "latest" is ambiguous only because other
+// clusters write to the same repository. Otherwise it returns b.
+func (b *backupView) within(ctx context.Context, id base.GenerationID, now time.Time) *backupView {
+	if !b.exist() || b.latestErr == nil {
+		return b
+	}
+	g := b.catalog.Find(id)
+	if g == nil || b.catalog.SupersededBy(g) != nil {
+		return b
+	}
+	latest, err := b.repository.Resolve(ctx, b.catalog, backup.Selector{Generation: id.String()}, now)
+	if err != nil {
+		return b
+	}
+	narrowed := *b
+	narrowed.latest, narrowed.latestErr, narrowed.shared = latest, nil, true
+	return &narrowed
 }
 
 // hasHeartbeat and until describe the generation of the latest backup, which must exist.
@@ -118,6 +193,14 @@ func (w *backupWatcher) current() *backupView {
 		return &backupView{repository: w.repository, readable: w.readable}
 	}
 	return w.view
+}
+
+// unknown returns the summary for a peer that is not watching.
+func (w *backupWatcher) unknown() string {
+	if w == nil {
+		return ""
+	}
+	return unread
 }
 
 func (w *backupWatcher) isStale(readAt time.Time) bool {

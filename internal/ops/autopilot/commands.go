@@ -207,8 +207,8 @@ func (p *Pilot) initCluster(ctx context.Context, s *survey, req control.Init) (*
 	if err != nil {
 		return nil, err
 	}
-	if problem := b.problem(); problem != "" {
-		return nil, rejected("%s", problem)
+	if err := s.checkBackups(b); err != nil {
+		return nil, err
 	}
 	if req.FromBackup != "" || !req.At.IsZero() {
 		return p.initFromBackup(ctx, s, b, req)
@@ -272,8 +272,8 @@ func (p *Pilot) initFromSnapshot(ctx context.Context, s *survey, r *http.Request
 	if failure != nil {
 		return nil, failure
 	}
-	if problem := b.problem(); problem != "" {
-		return nil, rejected("%s", problem)
+	if err := s.checkBackups(b); err != nil {
+		return nil, err
 	}
 	o := &order{action: Restore}
 	var warnings []string
@@ -324,6 +324,7 @@ func (p *Pilot) recoverCluster(ctx context.Context, s *survey, req control.Recov
 	if err != nil {
 		return nil, err
 	}
+	b = b.within(ctx, survivors[0].Lineage.ID, p.cfg.Clock.Now())
 	o, result, err := s.proposeRecovery(survivors, b, req.IgnoreBackups, p.cfg.Clock.Now())
 	switch {
 	case err != nil:
@@ -354,7 +355,17 @@ func (s *survey) proposeRecovery(
 	}
 	var warnings []string
 	warn := func(format string, args ...any) { warnings = append(warnings, fmt.Sprintf(format, args...)) }
-	switch doubt := b.doubtAbout(plan); {
+	doubt := b.doubtAbout(plan)
+	if err := s.checkBackups(b); err != nil {
+		if err.Kind == control.NotYet && !ignoreBackups {
+			return nil, nil, err
+		}
+		doubt = err.Message
+	}
+	if b != nil && b.shared {
+		warn("%s also has backups of other generations, such as a drill's. They were not considered.", b.repository)
+	}
+	switch {
 	case doubt != "" && !ignoreBackups:
 		return nil, nil, rejected("%s. To recover from the surviving disks anyway, add --ignore-backups", doubt)
 	case doubt != "":
@@ -373,8 +384,15 @@ func (s *survey) proposeRecovery(
 	if slices.ContainsFunc(survivors, isReplaced) {
 		warn("The surviving disks belong to a cluster that was replaced. All writes to its replacement are lost.")
 	}
+	for _, st := range s.statuses(isUnusable) {
+		warn("%s has files that are missing or damaged, and may hold later writes: %s.", st.Name, st.Report.Damage)
+	}
+	for _, st := range s.statuses(func(st *status) bool { return len(st.Kept) > 0 }) {
+		warn("The files that %s has set aside, in %s, were not considered. To use them, stop that member and move them back.",
+			st.Name, strings.Join(st.Kept, " and "))
+	}
 	if missing := s.unaccounted(plan); len(missing) > 0 {
-		warn("These voters are not in --peers and do not respond: %s. Make sure that they are gone for good. "+
+		warn("The disks of these voters are unaccounted for: %s. Make sure that they are gone for good. "+
 			"If they still run somewhere, there will be two clusters.", strings.Join(missing, ", "))
 	}
 	if len(plan.Differ) > 0 {
@@ -398,13 +416,11 @@ func (s *survey) proposeRecovery(
 // doubtAbout returns why the backups may be newer than the data that a plan can use, or "" if they are not.
 func (b *backupView) doubtAbout(plan *lostquorum.Plan) string {
 	switch {
-	case b.problem() != "":
-		return b.problem()
 	case !b.exist():
 		return ""
 	case b.latestErr != nil:
-		return fmt.Sprintf("the backups may be newer than the surviving data, but the latest one cannot be determined, "+
-			"perhaps because the key is wrong (%v)", b.latestErr)
+		return fmt.Sprintf("the backups may be newer than the surviving data, but the latest one cannot be determined: "+
+			"%v", b.latestErr)
 	case b.latest.Generation == plan.Lineage.Parent && b.latest.Revision <= plan.Lineage.BranchRevision:
 		return "" // The survivors' cluster began with that data, and has made no backup yet.
 	case b.latest.Generation != plan.Lineage.ID && slices.Contains(b.ancestry(b.latest.Generation), plan.Lineage.ID):

@@ -107,7 +107,7 @@ func (s *survey) reasonToLeave(halt *Halt) *departure {
 		isListed := func(st *status) bool { return st.sameCluster(&other.Identity) && st.hasLeader() && st.Address != "" }
 		switch {
 		case other.sameCluster(&self.Identity) || len(s.statuses(isListed)) == 0:
-		case len(ownLive) == 0 && other.succeeds(&self.Identity) && !s.hasOutlived(other):
+		case len(ownLive) == 0 && other.succeeds(&self.Identity) && s.mustYieldTo(other):
 			return &departure{why: fmt.Sprintf("cluster %s has replaced this member's cluster", other.Cluster)}
 		case self.Cluster != 0 && s.prevails(other, self):
 			return &departure{why: fmt.Sprintf("this member's cluster never opened, and cluster %s has a leader", other.Cluster)}
@@ -116,12 +116,17 @@ func (s *survey) reasonToLeave(halt *Halt) *departure {
 	return nil
 }
 
-// hasOutlived reports whether this peer has writes that a successor lacks, although the successor never opened. The
-// volumes of the earlier cluster have then returned in the middle of the recovery, and that cluster may be the one that
-// has served clients since. It prevails as soon as it has a leader again.
-func (s *survey) hasOutlived(successor *status) bool {
+// mustYieldTo reports whether a successor takes precedence over this peer's data. Descent alone does not show that,
+// because a restore drill descends from production too. A successor that is open must have run on this machine. One that
+// is not has served no client, so it must have all of this peer's writes: the earlier cluster's volumes may have returned
+// in the middle of the recovery, and served clients since.
+func (s *survey) mustYieldTo(successor *status) bool {
+	if s.isOpen(successor) {
+		own, _ := s.self.member(s.self.Member)
+		return s.self.Replaced || successor.hasReplaced(s.self, own)
+	}
 	branch := successor.Lineage.BranchRevision
-	return !s.isOpen(successor) && branch != 0 && s.self.Revision > branch
+	return branch == 0 || s.self.Revision <= branch
 }
 
 // reasonToStop returns why this peer's member must not run although it could, or nil if there is no such reason.
@@ -138,7 +143,7 @@ func (s *survey) reasonToStop() *Halt {
 		case s.isTwin(other) && s.outranks(other, s.self, own):
 			return &Halt{Kind: yielding, witness: r.url, Err: fmt.Errorf("a data directory was copied, so %s runs as the "+
 				"same member, with data that is no older", other.title())}
-		case r.seated() && s.isOutnumberedBy(other):
+		case r.seated() && s.isOutnumberedBy(other, 0):
 			return &Halt{Kind: yielding, witness: r.url, Err: fmt.Errorf("it has the data of %s, but %s and most other "+
 				"peers have the data of %s. To use this data instead, empty the other peers",
 				s.self.history(), other.title(), other.history())}
@@ -150,8 +155,14 @@ func (s *survey) reasonToStop() *Halt {
 // mayResume reports whether a member has stopped in favor of a peer that now shows that there is no need. A peer that
 // does not respond may well be running.
 func (s *survey) mayResume(halt *Halt) bool {
+	silent := 0
+	for _, r := range s.listed() {
+		if r.status == nil {
+			silent++
+		}
+	}
 	return halt.is(yielding) && slices.ContainsFunc(s.responses, func(r response) bool {
-		return r.url == halt.witness && r.status != nil && !s.isTwin(r.status) && !s.isOutnumberedBy(r.status)
+		return r.url == halt.witness && r.status != nil && !s.isTwin(r.status) && !s.isOutnumberedBy(r.status, silent)
 	})
 }
 
@@ -178,13 +189,14 @@ func (s *survey) outranks(a, b *status, m membership.Member) bool {
 }
 
 // isOutnumberedBy reports whether a majority of the peers belongs to another open cluster, the given peer's. This peer's
-// cluster can then commit only if it was open under another list, and clients would see two histories.
-func (s *survey) isOutnumberedBy(other *status) bool {
+// cluster can then commit only if it was open under another list, and clients would see two histories. The given number of
+// further peers is assumed to belong to the other cluster.
+func (s *survey) isOutnumberedBy(other *status, assumed int) bool {
 	own, _ := other.member(other.Member)
 	if s.self.Closed || other.Cluster == 0 || other.sameCluster(&s.self.Identity) || s.self.hasReplaced(other, own) {
 		return false
 	}
-	seats := 0
+	seats := assumed
 	for _, r := range s.listed() {
 		if r.seated() && r.status.sameCluster(&other.Identity) && !r.status.Closed && !r.status.Replaced {
 			seats++
@@ -216,7 +228,8 @@ func (s *survey) respondsAt(st *status, urls []string) bool {
 func (s *survey) stranger() string {
 	for _, r := range s.listed() {
 		st := r.status
-		if st == nil || st.Cluster == 0 || st.sameCluster(&s.self.Identity) || s.self.succeeds(&st.Identity) {
+		if st == nil || st.Cluster == 0 || st.sameCluster(&s.self.Identity) || st.Replaced ||
+			s.self.Closed && s.self.succeeds(&st.Identity) {
 			continue
 		}
 		return fmt.Sprintf("%s has the data of %s, but %s has the data of %s. Nothing was changed; "+

@@ -103,17 +103,19 @@ func TestReasonToLeave(t *testing.T) {
 		{"a damaged log and no leader", "ddd", nil, &Halt{Kind: DamagedLog}, "stays"},
 		{"a log that differs", "dLf", nil, &Halt{Kind: Unusable}, "stays"},
 		{"an unrelated cluster", "deX", nil, nil, "stays"},
-		{"a successor", "deX", on("c", successor), nil, "kept: cluster d has replaced"},
-		{"a successor without a leader", "deX", on("c", successor, leaderless), nil, "stays"},
-		{"a successor that is not listed", "dee|X", on("d", successor), nil, "stays"},
+		{"a successor", "deX", on("c", successor, pair), nil, "kept: cluster d has replaced"},
+		{"an unrelated cluster that is closed", "deX", on("c", closed), nil, "stays"},
+		{"a drill that ran elsewhere", "deX", on("c", successor), nil, "stays"},
+		{"a successor without a leader", "deX", on("c", successor, pair, leaderless), nil, "stays"},
+		{"a successor that is not listed", "dee|X", on("d", successor, pair), nil, "stays"},
 		{"a successor whose leader is not listed", "deX|X", func(s *survey) {
-			successor(s.peer('d'))
+			on("d", successor, pair)(s)
 			s.peer('c').Info = s.peer('d').Info
 			s.peer('c').Member++
 		}, nil, "has replaced"},
 		{"a closed successor that lacks writes", "deX", all(branched, on("c", closed)), nil, "stays"},
-		{"an open successor that lacks writes", "deX", branched, nil, "has replaced"},
-		{"a successor of a live cluster", "dLfX", on("d", successor), nil, "stays"},
+		{"an open successor that lacks writes", "deX", all(branched, on("c", pair)), nil, "has replaced"},
+		{"a successor of a live cluster", "dLfX", on("d", successor, pair), nil, "stays"},
 		{"it never opened", "LeX", on("a", closed), nil, "kept: this member's cluster never opened"},
 		{"a fellow has seen it open", "ddX", on("a", closed), nil, "stays"},
 		{"its files are unreadable", "deX", on("a", func(st *status) { st.Info = Info{} }), &Halt{}, "stays"},
@@ -182,6 +184,7 @@ func TestMayResume(t *testing.T) {
 		{"the twin does not respond", "dL.", nil, false},
 		{"the twin was emptied", "dLe", nil, true},
 		{"the other cluster has lost its leader", "Xdd", nil, false},
+		{"one of the other cluster's peers is silent", "X.d", nil, false},
 		{"the other cluster was emptied", "Xee", nil, true},
 	} {
 		if got := edited(c.picture, c.edit).mayResume(&Halt{Kind: yielding, witness: urlOf(2)}); got != c.want {

@@ -168,6 +168,9 @@ func (p *Pilot) steerLeaderless(ctx context.Context, s *survey) error {
 	if s.self.Empty || p.timers.held("no leader") >= reportDelay {
 		backups = p.backups.current()
 	}
+	if backups != nil {
+		p.publish(func(st *status) { st.Backups = backups.summary() })
+	}
 	survivors, obstacle := s.survivors()
 	founders := s.statuses(func(st *status) bool { return st.Founding })
 	switch {
@@ -238,15 +241,6 @@ func (p *Pilot) examine(ctx context.Context, s *survey) {
 	if r := s.self.Report; r != nil && (r.Data == lostquorum.Whole || p.member == nil || now.Before(p.examineAt)) {
 		return
 	}
-	if p.halt.is(lostDisk) { // Half of a member's files are of no more use than none.
-		p.publish(func(st *status) {
-			st.Report = &lostquorum.Report{
-				Version: lostquorum.ReportVersion, Member: st.Member.String(), Name: st.Name, Cluster: st.Cluster.String(),
-				Lineage: st.Lineage, Data: lostquorum.Damaged, Damage: p.halt.Error(),
-			}
-		})
-		return
-	}
 	if s.self.Report == nil && p.examineErr != nil && now.Before(p.examineAt) {
 		return
 	}
@@ -260,7 +254,15 @@ func (p *Pilot) examine(ctx context.Context, s *survey) {
 		return
 	}
 	p.cfg.Logger.Error("autopilot: cannot examine this member's data for a recovery", zap.Error(p.examineErr))
-	p.publish(func(st *status) { st.Unreadable = p.examineErr.Error() })
+	p.publish(func(st *status) {
+		st.Unreadable = p.examineErr.Error()
+		if st.HalfLost { // A raft log without its keyring or its checkpoints will never be readable.
+			st.Report = &lostquorum.Report{
+				Version: lostquorum.ReportVersion, Member: st.Member.String(), Name: st.Name, Cluster: st.Cluster.String(),
+				Lineage: st.Lineage, Data: lostquorum.Damaged, Damage: p.halt.Error(),
+			}
+		}
+	})
 }
 
 // withSurvivor reads this member's data without changing it.
@@ -270,10 +272,11 @@ func (p *Pilot) withSurvivor(ctx context.Context, use func(*lostquorum.Survivor)
 		if err != nil {
 			return err
 		}
-		survivor, err := lostquorum.Read(
-			ctx,
-			lostquorum.Source{FS: p.cfg.FS, Dirs: p.cfg.Dirs, Keys: keys, Clock: p.cfg.Clock},
-		)
+		src := lostquorum.Source{FS: p.cfg.FS, Dirs: p.cfg.Dirs, Keys: keys, Clock: p.cfg.Clock}
+		if self := p.self(); self.HalfLost {
+			src.Member, src.Cluster = self.Member, self.Cluster
+		}
+		survivor, err := lostquorum.Read(ctx, src)
 		if err != nil {
 			return err
 		}

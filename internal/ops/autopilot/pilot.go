@@ -114,7 +114,7 @@ func New(cfg Config) *Pilot {
 	p.mu.actions = map[Action]int64{}
 	p.mu.status = status{
 		Run: base.MemberID(cfg.NewID()), Token: p.token, Name: cfg.Name, URLs: cfg.PeerURLs,
-		State: control.Waiting, Reason: "this peer is starting",
+		State: control.Waiting, Reason: "this peer is starting", Backups: p.backups.unknown(),
 	}
 	return p
 }
@@ -234,7 +234,7 @@ func (p *Pilot) useHalt(halt *Halt) {
 		id = p.disk.identity()
 		id.Former, id.Ancestors = p.record.Former, p.record.Ancestors
 	}
-	p.publish(func(st *status) { st.Identity, st.Replaced = id, halt.is(replaced) })
+	p.publish(func(st *status) { st.Identity, st.Replaced, st.HalfLost = id, halt.is(replaced), halt.is(lostDisk) })
 }
 
 // stopIfDue stops a member that must not run, and reports whether it did. Clients are let in only after this check, so
@@ -307,7 +307,7 @@ func (p *Pilot) inspect() error {
 		if !empty {
 			st.Wants = 0
 		}
-		st.Empty, st.Kept, st.Misconfigured = empty, kept, misconfigured
+		st.Empty, st.Kept, st.Misconfigured, st.HalfLost = empty, kept, misconfigured, p.halt.is(lostDisk)
 	})
 	return err
 }
@@ -371,7 +371,10 @@ func (p *Pilot) saveRecord() {
 // startMember starts the member. The plan is nil if the member has data.
 func (p *Pilot) startMember(ctx context.Context, plan *bootstrap.Plan) error {
 	p.publish(func(st *status) {
-		st.Empty, st.Wants, st.Replaced, st.Misconfigured = false, 0, false, ""
+		st.Empty, st.Wants, st.Replaced, st.HalfLost, st.Misconfigured = false, 0, false, false, ""
+		if plan == nil && !st.Founding {
+			st.State, st.Reason = control.Waiting, "this member is starting, or is asking the leader to repair its files"
+		}
 		st.Info = Info{Identity: Identity{Former: p.record.Former, Ancestors: p.record.Ancestors}}
 	})
 	p.vetted.Store(false)

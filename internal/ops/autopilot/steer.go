@@ -37,6 +37,8 @@ func (p *Pilot) steer(ctx context.Context, s *survey) error {
 		p.closed.Store(false)
 	}
 	p.saveRecord()
+	kept := p.disk.kept() // A repair adds to them, and an operator removes them.
+	p.publish(func(st *status) { st.Kept = kept })
 	if p.cfg.RestartOnMove && s.self.Address != "" && s.self.Address != p.startedAt {
 		p.cfg.Logger.Info("autopilot: restarting the member to advertise its address", zap.String("address", s.self.Address))
 		p.stopMember()
@@ -137,7 +139,8 @@ const catchingUp = "this member is a learner, and becomes a voter once it has ca
 func (p *Pilot) leaveIfDue(s *survey) bool {
 	why := s.reasonToLeave(p.halt)
 	isBlank := false
-	if why == nil && s.self.Member != 0 && s.self.Applied == 0 && len(s.fellows((*status).hasLeader)) == 0 {
+	mayBeBlank := s.self.Member != 0 && s.self.Applied == 0 && (p.halt == nil || p.halt.is(Removed))
+	if why == nil && mayBeBlank && len(s.fellows((*status).hasLeader)) == 0 {
 		// A member that was created just before its cluster died must not count as a disk with data.
 		why, isBlank = &departure{why: "this member has not received any data"}, true
 	}
@@ -240,7 +243,7 @@ func (p *Pilot) steerMember(ctx context.Context, s *survey) {
 	if len(leaders) > 0 {
 		tolerance = leaders[0].Tolerance
 	}
-	p.publish(func(st *status) { st.Tolerance, st.Report = tolerance, nil })
+	p.publish(func(st *status) { st.Tolerance, st.Report, st.Backups = tolerance, nil, p.backups.unknown() })
 	note = cmp.Or(note, s.stranger())
 	p.hurry = p.hurry || s.self.Closed && p.timers.held("closed") < retryPause
 	switch {

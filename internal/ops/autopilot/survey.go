@@ -70,6 +70,8 @@ type Info struct {
 	// of its job.
 	Admits  bool   `json:"admits,omitempty"`
 	Problem string `json:"problem,omitempty"`
+	// BackedUp means that the member has seen its generation in the backup repository.
+	BackedUp bool `json:"backed_up,omitempty"`
 	// Auth means that authentication is enabled.
 	Auth bool `json:"auth,omitempty"`
 }
@@ -110,6 +112,10 @@ type status struct {
 	Tolerance int `json:"tolerance,omitzero"`
 	// Report describes the peer's data. It is present while the cluster needs a recovery.
 	Report *lostquorum.Report `json:"report,omitempty"`
+	// HalfLost means that the peer has only one of its data directory and its separate raft log.
+	HalfLost bool `json:"half_lost,omitempty"`
+	// Backups is the summary of the peer's latest view of the repository.
+	Backups string `json:"backups,omitempty"`
 	// Unreadable says why the last attempt to make a report has failed, if it has.
 	Unreadable string `json:"unreadable,omitempty"`
 

@@ -38,6 +38,11 @@ type Source struct {
 	Clock clock.Clock
 	// Progress, if not nil, is called with the number of bytes read.
 	Progress func(bytes int)
+	// Member and Cluster, if set, identify a member whose raft log is missing. Its newest checkpoint is then used alone.
+	Member  base.MemberID
+	Cluster base.ClusterID
+
+	noLog bool
 }
 
 // Survivor is the state of a member after its whole raft log has been applied.
@@ -62,9 +67,15 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 		return nil, damage
 	}
 	r := Report{Version: ReportVersion, Data: Whole, Log: true}
-	if id, cluster, err := wal.ParseMetadata(log.Metadata); err == nil && len(log.Metadata) > 0 {
+	src.noLog = src.Member != 0 && !wal.Exist(src.FS, src.Dirs.WAL)
+	id, cluster, err := wal.ParseMetadata(log.Metadata)
+	switch {
+	case src.noLog:
+		r.Member, r.Cluster, r.Data, r.Log = src.Member.String(), src.Cluster.String(), Rebuilt, false
+		damage = errors.New("the raft log is missing")
+	case err == nil && len(log.Metadata) > 0:
 		r.Member, r.Cluster = id.String(), cluster.String()
-	} else {
+	default:
 		return nil, fmt.Errorf(
 			"%s has no raft log that identifies the member: %w",
 			src.Dirs.WAL,
@@ -106,7 +117,7 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 	// The raft log alone is enough if the cluster began without keys. A restored cluster began with keys, and
 	// its log records the first revision. A log that was converted from etcd's has no such field.
 	first := r.FirstRevision
-	if log.FirstIndex == 1 && (first == 1 || first == 0 && len(checkpoints) == 0) {
+	if !src.noLog && log.FirstIndex == 1 && (first == 1 || first == 0 && len(checkpoints) == 0) {
 		s, err := r.try(ctx, src, nil)
 		if err == nil {
 			return s, nil
@@ -280,6 +291,10 @@ func (s *Survivor) entries(
 	ck *checkpoint.Checkpoint,
 	from wal.Position,
 ) ([]*raftpb.Entry, base.Index, error) {
+	if src.noLog {
+		s.Report.note(errors.New("the raft log is missing, so writes after the last checkpoint are unknown"))
+		return nil, from.Index, nil
+	}
 	if ck != nil {
 		m, err := revlog.ParseManifest(ck.Log)
 		from.ConfState = new(raftpb.ConfState)

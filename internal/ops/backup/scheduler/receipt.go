@@ -72,3 +72,8 @@ func (r *Receipt) record(id base.GenerationID) error {
 	r.written = text
 	return nil
 }
+
+// HasSeenBackups reports whether this member has ever seen its current generation in the repository.
+func (m *Manager) HasSeenBackups() bool {
+	return m.cfg.Receipt != nil && m.cfg.Receipt.has(m.cfg.Generation.Current().ID)
+}
