@@ -351,3 +351,16 @@ func TestRedialsAreLimited(t *testing.T) {
 		clk.Advance(redialInterval)
 	}
 }
+
+// TestLateFailure reports a failure after the streams have been established, as a dial to a former address does when it
+// times out. No further connection is made, so only the working streams can show that the peer is active.
+func TestLateFailure(t *testing.T) {
+	quick := func(c *Config) { c.ReadTimeout = 1500 * time.Millisecond }
+	a, b := newNode(t, 1, quick), newNode(t, 2, quick)
+	meet(t, a, b)
+	a.peer(2).activity.failed(errClosedByPeer)
+	eventually(t, "the peer to be active again", func() bool {
+		_, active := a.ActiveSince(2)
+		return active
+	})
+}

@@ -110,6 +110,7 @@ func (r *streamReader) read(body io.Reader) error {
 			return errOtherHistory
 		}
 		if m == nil {
+			r.p.heardHeartbeat()
 			continue
 		}
 		if err := t.deliver(m); err != nil {
