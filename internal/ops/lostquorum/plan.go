@@ -130,9 +130,15 @@ func Make(reports []Report, o Options) (*Plan, error) {
 	}
 	present := slices.DeleteFunc(slices.Clone(usable), func(r Report) bool { return r.Removed })
 	// A member that was down may have missed more than one that was removed, including its own removal.
-	if len(present) > 0 && (!usable[0].Removed || present[0].Index >= usable[0].Committed) {
+	switch {
+	case len(present) > 0 && (!usable[0].Removed || present[0].Index >= usable[0].Committed):
 		usable = present
-	} else if !o.AcceptOldData {
+	case o.AcceptOldData:
+	case len(present) > 0:
+		return nil, fmt.Errorf("%s was removed from the cluster, but has newer data than %s, which had fallen behind; "+
+			"look for the other members' data, or pass --accept-old-data to use the removed member's",
+			usable[0].title(), present[0].title())
+	default:
 		return nil, fmt.Errorf("%s was removed from the cluster at revision %d and has no later data; "+
 			"look for the other members' data, or pass --accept-old-data to use the old data",
 			usable[0].title(), usable[0].Revision)

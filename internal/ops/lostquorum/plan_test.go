@@ -54,6 +54,7 @@ func TestMake(t *testing.T) {
 	damaged := func(r *Report) { r.Data = Damaged }
 	removed := func(r *Report) { r.Removed = true }
 	known := func(r *Report) { r.Lineage.ID = 7 }
+	removedAndStale := []Report{reportOf(2, 3, 1, 7), with(reportOf(1, 3, 1, 9), removed)}
 	backupOf := func(id base.GenerationID, revision int64) Options {
 		return Options{Backup: &Backup{Generation: id, Revision: revision}}
 	}
@@ -80,6 +81,8 @@ func TestMake(t *testing.T) {
 		{"removed", []Report{with(reportOf(1, 3, 1, 9), removed)}, Options{}, "m1 was removed from the cluster"},
 		{"removed, accepted", []Report{with(reportOf(1, 3, 1, 9), removed)}, Options{AcceptOldData: true}, "- m1 8"},
 		{"one removed", []Report{with(reportOf(1, 3, 2, 9), removed), reportOf(2, 3, 1, 9)}, Options{AcceptOldData: true}, "- m2 8"},
+		{"removed, but newer", removedAndStale, Options{}, "m1 was removed from the cluster, but has newer data"},
+		{"removed, but newer, accepted", removedAndStale, Options{AcceptOldData: true}, "- m1 8"},
 		{"newer backup", []Report{with(reportOf(1, 3, 1, 9), known)}, backupOf(7, 20), "- m1 20 backup"},
 		{"older backup", []Report{with(reportOf(1, 3, 1, 9), known)}, backupOf(7, 9), "- m1 8"},
 		{"backup of another generation", []Report{with(reportOf(1, 3, 1, 9), known)}, backupOf(8, 20), "- m1 8"},
