@@ -9,10 +9,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"keelson/internal/base"
+	"keelson/internal/base/wire"
 	"keelson/internal/ops/autopilot/control"
+	"keelson/internal/state/auth"
 	"keelson/internal/storage/datadir"
 )
 
@@ -339,7 +342,115 @@ func TestAutopilotCommands(t *testing.T) {
 			f.hasSetAside(m[0], datadir.AsidePrefix)
 			f.hasSetAside(m[4], datadir.AsidePrefix)
 		}},
+		{"remove a second voter", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			f.remove(m[2], m[0])
+			ctx, cancel := context.WithTimeout(f.life, callTimeout)
+			defer cancel()
+			request := &pb.MemberRemoveRequest{ID: uint64(m[1].member().ID())}
+			_, err := m[0].member().Server.Cluster.MemberRemove(ctx, request)
+			if want := "at least 2 voters must remain"; err == nil || !strings.Contains(err.Error(), want) {
+				f.t.Errorf("the second removal returned %v, want an error containing %q", err, want)
+			}
+		}},
+		{"init from an earlier point", fleetFlags{size: 1, backups: true}, func(f *fleet, m []*machine) {
+			point := f.createWithEarlierPoint()
+			f.replaceDisks(m...)
+			f.accepts(func() *control.Error { return m[0].initCluster(point) })
+			f.heals()
+			f.beganWith(base.ReasonBackupRestore)
+		}},
+		{"init from before authentication", fleetFlags{size: 1, backups: true}, func(f *fleet, m []*machine) {
+			point := f.createWithEarlierPoint()
+			f.enableAuth()
+			f.replaceDisks(m...)
+			f.accepts(func() *control.Error { return m[0].initCluster(point) })
+			f.await("the end of the restore", func() bool {
+				f.wait(time.Second)
+				return m[0].member() != nil || m[0].self().Failure != ""
+			})
+			if got, want := m[0].self().Failure, "backup has authentication enabled"; !strings.Contains(got, want) {
+				f.t.Errorf("the restore has ended with %q, want a failure containing %q", got, want)
+			}
+		}},
+		{"recover after a drill", fleetFlags{size: 3, backups: true}, func(f *fleet, m []*machine) {
+			f.retire(f.createWithDrill())
+			f.powerOn(m[0], m[1])
+			f.await("a write that m2 lacks", func() bool { return m[0].write("after the drill") })
+			f.stopWriting()
+			f.wipe(m[0], m[1])
+			f.calm()
+			f.accepts(m[2].recoverCluster)
+			f.healsWithoutLoss()
+			f.beganWith(base.ReasonBackupRestore)
+		}},
 	})
+}
+
+// createWithEarlierPoint creates a cluster, and returns a restore point that is not the latest one.
+func (f *fleet) createWithEarlierPoint() string {
+	f.create()
+	f.stopWriting()
+	g := f.catalog().Generations[0]
+	chain, _ := g.LastChain()
+	f.await("a later write", func() bool { return f.listed[0].write("later") })
+	f.stopWriting()
+	return g.PointAt(chain.End).String()
+}
+
+// enableAuth enables authentication, and waits until the backups show that.
+func (f *fleet) enableAuth() {
+	end := func() base.Index {
+		chain, _ := f.catalog().Generations[0].LastChain()
+		return chain.End.Index
+	}
+	l, noPassword := f.listed[0].member(), &authpb.UserAddOptions{NoPassword: true}
+	before := end()
+	requests := []authRequest{
+		{wire.KindAuthUserAdd, &pb.AuthUserAddRequest{Name: auth.Root, Options: noPassword}},
+		{wire.KindAuthUserGrantRole, &pb.AuthUserGrantRoleRequest{User: auth.Root, Role: auth.Root}},
+		{wire.KindAuthEnable, &pb.AuthEnableRequest{}},
+	}
+	for _, r := range requests {
+		_, _, err := l.Server.Users.AuthRequest(f.life, r.kind, r.m)
+		must(f.t, err)
+	}
+	f.await("the backup of the users", func() bool {
+		f.wait(time.Second)
+		return end() >= before+base.Index(len(requests))
+	})
+}
+
+// createWithDrill creates a cluster, and restores its backups on another machine as a cluster of one, which writes to
+// the same repository. It returns that machine. The listed machines are switched off, and the writers are paused.
+func (f *fleet) createWithDrill() *machine {
+	f.create()
+	f.stopWriting()
+	production, drill := f.listed, f.addMachine()
+	f.powerOff(production...)
+	f.relist([]*machine{drill})
+	f.tell(drill)
+	f.powerOn(drill)
+	f.accepts(drill.initLatest)
+	f.await("the drill to open", func() bool {
+		f.wait(time.Second)
+		return drill.admitting() != nil
+	})
+	f.stopWriting()
+	f.relist(production)
+	return drill
+}
+
+// staysStopped lets time pass, and fails the test if a member runs on one of the machines meanwhile.
+func (f *fleet) staysStopped(d time.Duration, machines ...*machine) {
+	f.t.Helper()
+	for end := f.now() + d; f.now() < end; f.wait(observePause) {
+		for _, m := range machines {
+			if m.member() != nil {
+				f.t.Fatalf("the member of %s runs, want it to stay stopped", m.name)
+			}
+		}
+	}
 }
 
 // checkpoint restarts a member. It takes a checkpoint as it stops, and its raft log then depends on that.
@@ -402,7 +513,7 @@ func TestAutopilotMemberWithData(t *testing.T) {
 			for _, dir := range []string{dataDir, mountedWAL} {
 				f.checkpoint(m[2])
 				f.removeDir(m[2], dir)
-				f.settle()
+				f.powerOn(m[2])
 				f.healsWithoutLoss()
 			}
 		}},
@@ -437,6 +548,43 @@ func TestAutopilotMemberWithData(t *testing.T) {
 			f.healsWithoutLoss()
 			f.hasSetAside(m[2], datadir.AsidePrefix)
 		}},
+		{"a replaced majority returns", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			f.stopWriting()
+			f.hide(m[1], m[2])
+			f.accepts(m[0].recoverCluster)
+			f.heals()
+			f.await("a write to the successor", func() bool { return m[0].write("successor") })
+			f.reveal(m[1], m[2])
+			f.wait(noticeTime)
+			f.staysStopped(time.Second, m[1], m[2])
+			f.powerOff(m...)
+			f.powerOn(m[1], m[2])
+			f.staysStopped(decisionTime, m[1], m[2])
+			f.powerOn(m[0])
+			f.accepts(m[1].recoverCluster)
+			f.healsWithoutLoss()
+			f.hasSetAside(m[1], datadir.AsidePrefix)
+			f.hasSetAside(m[2], datadir.AsidePrefix)
+		}},
+		{"a drill is listed", fleetFlags{size: 3, backups: true}, func(f *fleet, m []*machine) {
+			drill := f.createWithDrill()
+			f.retire(m[2])
+			f.relist([]*machine{m[0], m[1], drill})
+			f.tell(m[0], m[1])
+			f.powerOn(m[0])
+			f.wait(time.Minute) // Only the drill has a leader.
+			if kept := m[0].self().Kept; len(kept) > 0 || m[0].member() == nil {
+				f.t.Fatalf("m0 has stopped or has set aside %v, want it to wait with its files", kept)
+			}
+			f.calm()
+			f.await("the drill to stop", func() bool { return drill.member() == nil })
+			f.powerOff(m[1])
+			f.staysStopped(time.Minute, drill)
+			f.wipe(drill)
+			f.calm()
+			f.healsWithoutLoss()
+		}},
 		{"another cluster", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
 			f.create()
 			f.hide(m...)
@@ -465,6 +613,8 @@ func TestAutopilotMemberWithData(t *testing.T) {
 // TestAutopilotWithoutLeader covers the decisions that the flags permit.
 func TestAutopilotWithoutLeader(t *testing.T) {
 	automatic := fleetFlags{size: 3, permit: true, recoverAfter: shortRecoverAfter}
+	twoVolumes := automatic
+	twoVolumes.walDir = true
 	backedUp := automatic
 	backedUp.backups, backedUp.backupKey, backedUp.identity = true, true, true
 	const tooLong = shortRecoverAfter + decisionTime
@@ -503,6 +653,20 @@ func TestAutopilotWithoutLeader(t *testing.T) {
 			f.calm()
 			f.healsWithoutLoss()
 			f.beganWith(base.ReasonBackupRestore)
+		}},
+		{"the newest data has no raft log", twoVolumes, func(f *fleet, m []*machine) {
+			f.create()
+			f.powerOff(m[0])
+			f.await("a write that m0 lacks", func() bool { return m[2].write("newest") })
+			f.stopWriting()
+			f.shutDown(m[2]) // Its last checkpoint has all writes.
+			f.removeDir(m[2], mountedWAL)
+			f.wipe(m[1])
+			f.calm()
+			f.waits(tooLong, m[0], "has files that are missing or damaged")
+			f.accepts(m[0].recoverCluster)
+			f.healsWithoutLoss()
+			f.beganWith(base.ReasonRecover)
 		}},
 		{"more voters than peers", automatic, func(f *fleet, m []*machine) {
 			f.create()

@@ -261,6 +261,42 @@ func TestPilotJoins(t *testing.T) {
 	})
 }
 
+// TestPilotVets checks that a member admits no client between its start and the end of the first survey.
+func TestPilotVets(t *testing.T) {
+	// watch returns a flag that is set if clients are admitted during the first survey after the given start.
+	watch := func(b *bench, start int) *atomic.Bool {
+		var open atomic.Bool
+		look := sync.OnceFunc(func() { open.Store(b.IsOpen()) })
+		b.onAsk = func() {
+			if len(b.starts) == start {
+				look()
+			}
+		}
+		return &open
+	}
+	onBench(t, "a replaced member", edited("LfX", on("c", successor, pair)), func(b *bench) {
+		open := watch(b, 1)
+		b.fly()
+		b.wantStarts("after the first survey", 1)
+		if open.Load() || b.IsOpen() {
+			b.t.Errorf("IsOpen = %v during the first survey and %v after it, want false", open.Load(), b.IsOpen())
+		}
+	})
+	onBench(t, "a member that starts again", surveyOf("fLf"), func(b *bench) {
+		open := watch(b, 2)
+		b.fly()
+		b.change(on("c", func(st *status) { st.Member, st.Revision = 1, 7 }))
+		pass(2 * time.Second)
+		b.change(on("c", stopped))
+		pass(3 * time.Second)
+		b.wantStarts("after its twin has stopped", 2)
+		if open.Load() || !b.IsOpen() {
+			b.t.Errorf("IsOpen = %v during the first survey and %v after it, want false and true",
+				open.Load(), b.IsOpen())
+		}
+	})
+}
+
 func TestPilotLeaves(t *testing.T) {
 	onBench(t, "after its removal", edited("dLf", on("b", askerRemoved)), func(b *bench) {
 		b.fly()
