@@ -66,8 +66,8 @@ func (f *File) Digest() string {
 // members that have no store of users yet.
 //
 // A named user must present its password or, if it has none, a certificate in its name: commonName is the common name
-// of the client's verified certificate, or "" if there is none. If user is empty, the certificate alone names and proves
-// the user, as on a running member. The caller should limit the rate of attempts, because the check is fast.
+// of the client's verified certificate, or "" if there is none. If user is empty, the certificate alone names and
+// proves the user, as on a running member. The caller should limit the rate of attempts, because the check is fast.
 func (f *File) IsRoot(user, password, commonName string) bool {
 	byCertificate := user == ""
 	if byCertificate {

@@ -43,9 +43,9 @@ func newPeer(t *Transport, id base.MemberID, urls []*url.URL) *peer {
 	return p
 }
 
-// heardHeartbeat is called for each link heartbeat, and marks the peer as active if all four streams are open. A failure
-// can be reported after they were established, for example when a dial to the peer's former address times out. The peer
-// would otherwise count as inactive for as long as the streams last.
+// heardHeartbeat is called for each link heartbeat, and marks the peer as active if all four streams are open. A
+// failure can be reported after they were established, for example when a dial to the peer's former address times out.
+// The peer would otherwise count as inactive for as long as the streams last.
 func (p *peer) heardHeartbeat() {
 	for kind, w := range p.streams {
 		if w.writing.Load() == nil || p.cannotRead[kind].Load() {

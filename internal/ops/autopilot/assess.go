@@ -351,7 +351,7 @@ func (o *outlook) recoverAutomatically(found string) (*order, string) {
 
 // isUnusable reports whether a survivor may have writes that its report does not show.
 func isUnusable(st *status) bool {
-	return st.Report != nil && (st.HalfLost || st.Report.Data == lostquorum.Damaged)
+	return st.Report != nil && (st.HalfLost || st.Report.Data != lostquorum.Whole)
 }
 
 func isReplaced(st *status) bool { return st.Replaced }

@@ -163,6 +163,18 @@ func (d disk) identity() Identity {
 	return id
 }
 
+// checkSameMember returns an error if a separate raft log belongs to another member than the data directory does. That
+// happens if the member has rejoined while the log's disk was not mounted. A recovery would take the log for the
+// member's, and could rebuild the state from that alone.
+func (d disk) checkSameMember() error {
+	rec, err := d.read(d.dirs.Member)
+	if err != nil || d.dirs.WALInside() || !differ(rec.Member, d.identity().Member) {
+		return nil
+	}
+	return fmt.Errorf("the raft log in %s belongs to an earlier member; bring back the right one, "+
+		"or move only the files in that directory away and restart the member", d.dirs.WAL)
+}
+
 func (d disk) mark() wal.Mark {
 	mark, _ := wal.ReadMark(d.fs, path.Join(d.dirs.Checkpoints, wal.MarkName)) // A damaged mark says nothing.
 	return mark

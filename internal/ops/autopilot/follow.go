@@ -117,9 +117,9 @@ func (s *survey) reasonToLeave(halt *Halt) *departure {
 }
 
 // mustYieldTo reports whether a successor takes precedence over this peer's data. Descent alone does not show that,
-// because a restore drill descends from production too. A successor that is open must have run on this machine. One that
-// is not has served no client, so it must have all of this peer's writes: the earlier cluster's volumes may have returned
-// in the middle of the recovery, and served clients since.
+// because a restore drill descends from production too. A successor that is open must have run on this machine. One
+// that is not has served no client, so it must have all of this peer's writes: the earlier cluster's volumes may have
+// returned in the middle of the recovery, and served clients since.
 func (s *survey) mustYieldTo(successor *status) bool {
 	if s.isOpen(successor) {
 		own, _ := s.self.member(s.self.Member)
@@ -188,9 +188,9 @@ func (s *survey) outranks(a, b *status, m membership.Member) bool {
 	return (b.Ready || rank(a)[0] != rank(b)[0]) && slices.Compare(rank(a), rank(b)) > 0
 }
 
-// isOutnumberedBy reports whether a majority of the peers belongs to another open cluster, the given peer's. This peer's
-// cluster can then commit only if it was open under another list, and clients would see two histories. The given number of
-// further peers is assumed to belong to the other cluster.
+// isOutnumberedBy reports whether a majority of the peers belongs to another open cluster, the given peer's. This
+// peer's cluster can then commit only if it was open under another list, and clients would see two histories. The given
+// number of further peers is assumed to belong to the other cluster.
 func (s *survey) isOutnumberedBy(other *status, assumed int) bool {
 	own, _ := other.member(other.Member)
 	if s.self.Closed || other.Cluster == 0 || other.sameCluster(&s.self.Identity) || s.self.hasReplaced(other, own) {

@@ -268,6 +268,9 @@ func (p *Pilot) examine(ctx context.Context, s *survey) {
 // withSurvivor reads this member's data without changing it.
 func (p *Pilot) withSurvivor(ctx context.Context, use func(*lostquorum.Survivor) error) error {
 	return p.cfg.Guard.Do("read a survivor's data", func() error {
+		if err := p.disk.checkSameMember(); err != nil {
+			return err
+		}
 		keys, err := p.cfg.Unlock(ctx, p.cfg.Dirs)
 		if err != nil {
 			return err
