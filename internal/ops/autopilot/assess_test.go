@@ -134,6 +134,10 @@ func TestAutomatic(t *testing.T) {
 		{"rebuilt data", "dee", report('a', func(r *lostquorum.Report) { r.Data = lostquorum.Rebuilt }), "later writes"},
 		{"a missing raft log", "dee", func(o *outlook) { o.peer('a').HalfLost = true }, "may hold later writes"},
 		{"only another peer sees backups", "eee", func(o *outlook) { o.peer('c').Backups = "1" }, "c (c:2380) sees backups"},
+		{"another peer sees later backups", "eee", func(o *outlook) {
+			quiet(o)
+			o.peer('c').Backups, o.peer('c').BackupRevision = o.backups.summary(), 51
+		}, "sees later backups"},
 		{"another peer is still looking", "eee", func(o *outlook) { o.peer('c').Backups = unread }, "has yet to read"},
 		{"a peer that sees no backups", "eee", func(o *outlook) {
 			quiet(o)

@@ -93,6 +93,8 @@ func (s *survey) checkBackups(b *backupView) *control.Error {
 		switch {
 		case st.BackedUp && b != nil && !b.exist():
 			return rejected("the cluster has had backups, but %s is empty; is a share not mounted?", b.repository)
+		case st != s.self && b.exist() && st.Backups == b.summary() && st.BackupRevision > b.latest.Revision:
+			return rejected("%s sees later backups than %s does; %s", st.title(), s.self.Name, advice)
 		case st == s.self || st.Backups == "" || st.Backups == noBackups || st.Backups == b.summary():
 		case b.exist() && (st.Backups == unread || st.Backups == unreadable || st.Backups == ambiguous):
 		case b.exist() && slices.ContainsFunc(b.catalog.Generations, isNamed(st.Backups)):

@@ -169,7 +169,7 @@ func (p *Pilot) steerLeaderless(ctx context.Context, s *survey) error {
 		backups = p.backups.current()
 	}
 	if backups != nil {
-		p.publish(func(st *status) { st.Backups = backups.summary() })
+		p.publish(func(st *status) { st.Backups, st.BackupRevision = backups.summary(), backups.latest.Revision })
 	}
 	survivors, obstacle := s.survivors()
 	founders := s.statuses(func(st *status) bool { return st.Founding })

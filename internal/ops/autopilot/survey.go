@@ -116,6 +116,8 @@ type status struct {
 	HalfLost bool `json:"half_lost,omitempty"`
 	// Backups is the summary of the peer's latest view of the repository.
 	Backups string `json:"backups,omitempty"`
+	// BackupRevision is the revision of the latest backup in that view, if the summary names a generation.
+	BackupRevision int64 `json:"backup_revision,omitzero"`
 	// Unreadable says why the last attempt to make a report has failed, if it has.
 	Unreadable string `json:"unreadable,omitempty"`
 
