@@ -113,7 +113,7 @@ func isNamed(id string) func(*backup.Generation) bool {
 	return func(g *backup.Generation) bool { return g.ID.String() == id }
 }
 
-// within returns a view whose latest backup is that of the given generation, if "latest" is ambiguous only because
+// within returns a view whose latest backup is from the given generation, if "latest" is ambiguous only because
 // other clusters write to the same repository. Otherwise it returns b.
 func (b *backupView) within(ctx context.Context, id base.GenerationID, now time.Time) *backupView {
 	if !b.exist() || b.latestErr == nil {

@@ -38,7 +38,7 @@ type Target struct {
 	// compacted. Without them, the new cluster continues at the revision of the data.
 
 	// Start returns the revision at which the new cluster starts. The result must be above the argument, which is
-	// the highest revision of the data, including that of its last compaction.
+	// the highest revision of the data, including its compaction revision.
 	Start func(revision int64) int64
 	// StartRevision is for callers that already know that revision. It saves a pass over the records.
 	StartRevision int64

@@ -41,7 +41,7 @@ const (
 // differs reports whether another member's keys are known to differ from this member's.
 func (m *Manager) differs() bool { return len(m.verdict.Load().Different) > 0 }
 
-// compare compares this member's keys with those of the surveyed members, publishes the verdict, and returns the
+// compare compares this member's keys with the surveyed members' keys, publishes the verdict, and returns the
 // result for each member that could be compared.
 func (m *Manager) compare(ctx context.Context, s survey) (map[base.MemberID]bool, error) {
 	// etcd members are only needed to find a majority, so an ordinary migration does not make them read their data.

@@ -105,7 +105,7 @@ func (s *nameServer) lookup(name string) []netip.Addr {
 	return addresses
 }
 
-// freezeNames makes the name server lag: it keeps giving the current answers for the case's namespace, whatever
+// freezeNames makes the name server lag: it keeps serving the current records for the case's namespace, whatever
 // happens to the pods, until the returned function is called.
 func (c *testCase) freezeNames() (catchUp func()) {
 	s := c.node.names
