@@ -131,7 +131,7 @@ func Make(reports []Report, o Options) (*Plan, error) {
 	present := slices.DeleteFunc(slices.Clone(usable), func(r Report) bool { return r.Removed })
 	// A member that was down may have missed more than one that was removed, including its own removal.
 	switch {
-	case len(present) > 0 && (!usable[0].Removed || present[0].Index >= usable[0].Committed):
+	case len(present) > 0 && (!usable[0].Removed || present[0].hasCommitted(&usable[0])):
 		usable = present
 	case o.AcceptOldData:
 	case len(present) > 0:
@@ -276,6 +276,13 @@ func check(reports []Report) error {
 // newestFirst sorts reports as raft compares logs: by the term and index of the last entry.
 func newestFirst(a, b Report) int {
 	return -cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index))
+}
+
+// hasCommitted reports whether r is certain to have every entry that newer knows to be committed. The index alone
+// does not show that, because a deposed leader may have a long tail of entries that a later term has replaced. If
+// two logs end in the same term, the shorter one is a prefix of the longer one.
+func (r *Report) hasCommitted(newer *Report) bool {
+	return r.Term == newer.Term && r.Index >= newer.Committed
 }
 
 // holding returns the voters of a configuration that still have all entries that they acknowledged.

@@ -55,6 +55,9 @@ func TestMake(t *testing.T) {
 	removed := func(r *Report) { r.Removed = true }
 	known := func(r *Report) { r.Lineage.ID = 7 }
 	removedAndStale := []Report{reportOf(2, 3, 1, 7), with(reportOf(1, 3, 1, 9), removed)}
+	// m2 was an isolated leader, so its log is long but lacks what was committed in term 2.
+	removedAndDeposed := []Report{with(reportOf(2, 3, 1, 12), func(r *Report) { r.Committed, r.CommittedRevision = 4, 4 }),
+		with(reportOf(1, 3, 2, 9), removed)}
 	backupOf := func(id base.GenerationID, revision int64) Options {
 		return Options{Backup: &Backup{Generation: id, Revision: revision}}
 	}
@@ -80,7 +83,11 @@ func TestMake(t *testing.T) {
 		{"all damaged", []Report{with(reportOf(1, 3, 1, 9), damaged)}, Options{}, "no survivor has usable data"},
 		{"removed", []Report{with(reportOf(1, 3, 1, 9), removed)}, Options{}, "m1 was removed from the cluster"},
 		{"removed, accepted", []Report{with(reportOf(1, 3, 1, 9), removed)}, Options{AcceptOldData: true}, "- m1 8"},
-		{"one removed", []Report{with(reportOf(1, 3, 2, 9), removed), reportOf(2, 3, 1, 9)}, Options{AcceptOldData: true}, "- m2 8"},
+		{"one removed", []Report{with(reportOf(1, 3, 2, 9), removed), reportOf(2, 3, 2, 9)}, Options{AcceptOldData: true}, "- m2 8"},
+		{"removed, ahead only by an uncommitted entry", []Report{with(reportOf(1, 3, 2, 9), removed), reportOf(2, 3, 2, 8)}, Options{}, "- m2 7"},
+		{"removed, longer log of an earlier term", []Report{with(reportOf(1, 3, 1, 12), removed), reportOf(2, 3, 2, 9)}, Options{}, "- m2 8"},
+		{"removed, later term", removedAndDeposed, Options{}, "m1 was removed from the cluster, but has newer data"},
+		{"removed, later term, accepted", removedAndDeposed, Options{AcceptOldData: true}, "- m1 8"},
 		{"removed, but newer", removedAndStale, Options{}, "m1 was removed from the cluster, but has newer data"},
 		{"removed, but newer, accepted", removedAndStale, Options{AcceptOldData: true}, "- m1 8"},
 		{"newer backup", []Report{with(reportOf(1, 3, 1, 9), known)}, backupOf(7, 20), "- m1 20 backup"},
