@@ -274,7 +274,7 @@ func (rc *recoverer) checkNew(r *recovered, ck *checkpoint.Checkpoint) error {
 	return fmt.Errorf(
 		"there is data of a member in %s, but %w in %s: bring the raft log back (is its disk mounted?); "+
 			"if it is gone, remove this member from the cluster and add it again with an empty data directory, "+
-			"or restore a snapshot if it is the only member",
+			"or, if it is the only member, restore a backup or run `etcdutl recover`",
 		r.memberDir,
 		errNoRaftLog,
 		r.walDir,

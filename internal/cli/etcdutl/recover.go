@@ -1,6 +1,7 @@
 package etcdutl
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -25,7 +26,7 @@ import (
 // The recovering type holds the flags that all `recover` subcommands share.
 type recovering struct {
 	*utl
-	walDir, certFile, keyFile string
+	walDir, member, certFile, keyFile string
 }
 
 func recoverCommand(u *utl) *cobra.Command {
@@ -41,6 +42,7 @@ the data directories of stopped etcd 3.5 to 3.7 members.`,
 	}
 	f := cmd.PersistentFlags()
 	f.StringVar(&r.walDir, "wal-dir", "", "Path to the WAL directory, if it is outside the data directory")
+	f.StringVar(&r.member, "member", "", "Name or ID of this member, if its raft log is lost")
 	f.StringVar(&r.certFile, "cert", "", "This member's peer certificate, if the other members require one")
 	f.StringVar(&r.keyFile, "key", "", "Private key for --cert")
 	report := &cobra.Command{
@@ -81,6 +83,9 @@ const copyDir = "recover.tmp"
 
 // read reads a data directory. An etcd directory is first converted into a temporary copy.
 func (r *recovering) read(ctx context.Context, p datadir.Dirs) (s survivor, err error) {
+	if err := r.checkLog(p); err != nil {
+		return s, err
+	}
 	remove := func() error { return nil }
 	if p.HasDB(r.FS) && !p.HasCheckpoint(r.FS) {
 		to := path.Join(p.Data, copyDir)
@@ -108,11 +113,14 @@ func (r *recovering) read(ctx context.Context, p datadir.Dirs) (s survivor, err 
 	} else if err := r.unlock(ctx, p); err != nil {
 		return s, err
 	}
+	src := lostquorum.Source{FS: r.FS, Dirs: p, Keys: r.keys, Clock: r.Clock}
+	src.Member, err = r.namedMember(src)
+	if err != nil {
+		return s, errors.Join(err, remove())
+	}
 	bar := r.progress("reading", r.sizeOfLog(p))
-	s.Survivor, err = lostquorum.Read(
-		ctx,
-		lostquorum.Source{FS: r.FS, Dirs: p, Keys: r.keys, Clock: r.Clock, Progress: bar.add},
-	)
+	src.Progress = bar.add
+	s.Survivor, err = lostquorum.Read(ctx, src)
 	bar.end()
 	if err != nil {
 		return s, errors.Join(err, remove())
@@ -141,7 +149,7 @@ type outlook struct {
 	Report  lostquorum.Report `json:"report"`
 	Others  []otherMember     `json:"others"`
 	Missing int               `json:"missing"` // how many more voters a quorum needs; 0 if there is a quorum
-	dir     string
+	dir     string            // the directory and the flags that are needed to read it
 }
 
 type otherMember struct {
@@ -163,7 +171,7 @@ func (r *recovering) look(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	o := outlook{Report: s.Report, dir: dir}
+	o := outlook{Report: s.Report, dir: r.dirArguments(dir)}
 	if err := s.close(); err != nil {
 		return err
 	}
@@ -224,7 +232,7 @@ func (o outlook) lines() string {
 	if r.Data == lostquorum.Damaged {
 		return fmt.Sprintf("Member %s of cluster %s: its data cannot be used.\n  %s\n"+
 			"Check the other members for usable data. If there is none, restore a backup: "+
-			"etcdutl backup restore, or etcdutl snapshot restore.\n", r.Member, r.Cluster, r.Damage)
+			"etcdutl backup restore, or etcdutl snapshot restore.\n", r.Member, cmp.Or(r.Cluster, "unknown"), r.Damage)
 	}
 	var voters, silent []string
 	for _, m := range r.Members {
@@ -432,11 +440,20 @@ func (a planResult) lines() string {
 		}
 		text += fmt.Sprintf("Next, run this command on each survivor's machine, starting with %s:\n  %s\n",
 			a.Survivor.Name, command)
+		for _, s := range a.survivors() {
+			if s.LogMissing {
+				text += fmt.Sprintf("On %s, whose raft log is missing, add --member %s.\n", s.Name, s.ID)
+			}
+		}
 	}
 	return text
 }
 
+// clusterID parses the cluster ID of a report or a plan. It returns 0 if the ID is unknown.
 func (u *utl) clusterID(hex string) (id base.ClusterID, err error) {
+	if hex == "" {
+		return 0, nil
+	}
 	_, err = fmt.Sscanf(hex, "%x", &id)
 	return id, err
 }

@@ -156,24 +156,20 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 	if err := errors.Join(a.FS.RemoveAll(building.Member), a.FS.RemoveAll(building.WAL)); err != nil {
 		return err
 	}
-	log, err := wal.Verify(a.FS, a.final.WAL, nil)
-	id, cluster, metaErr := wal.ParseMetadata(log.Metadata)
-	if metaErr != nil || len(log.Metadata) == 0 {
-		return errors.Join(err, metaErr, fmt.Errorf("there is no raft log in %s", a.final.WAL))
+	id, err := a.identify(ctx)
+	if err != nil {
+		return err
 	}
 	a.own = id.String()
-	survivors := planResult{Plan: &a.plan}.survivors()
-	if cluster.String() != a.plan.Cluster ||
-		!slices.ContainsFunc(survivors, func(s lostquorum.Survived) bool { return s.ID == id }) {
-		return fmt.Errorf(
-			"the plan does not cover member %s of cluster %s; create a report for %s, and then a new plan",
-			id,
-			cluster,
-			a.final.Data,
-		)
-	}
 	if err := a.checkOthers(ctx); err != nil {
 		return err
+	}
+	if !a.final.WALInside() {
+		// An empty directory stands in for a lost raft log. Without one to rename, a second run would take the new
+		// log for the old one.
+		if err := a.FS.MkdirAll(a.final.WAL); err != nil {
+			return err
+		}
 	}
 	if id != a.plan.Survivor.ID {
 		return nil
@@ -205,6 +201,54 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 		}
 	}
 	return nil
+}
+
+// identify returns the ID of the directory's member, and an error if the plan does not cover that member.
+func (a *application) identify(ctx context.Context) (base.MemberID, error) {
+	if err := a.checkLog(a.final); err != nil {
+		return 0, err
+	}
+	if !wal.Exist(a.FS, a.final.WAL) {
+		return a.identifyWithoutLog(ctx)
+	}
+	log, err := wal.Verify(a.FS, a.final.WAL, nil)
+	id, cluster, metaErr := wal.ParseMetadata(log.Metadata)
+	if metaErr != nil || len(log.Metadata) == 0 {
+		return 0, errors.Join(err, metaErr, fmt.Errorf("there is no raft log in %s", a.final.WAL))
+	}
+	survivors := planResult{Plan: &a.plan}.survivors()
+	if cluster.String() != a.plan.Cluster ||
+		!slices.ContainsFunc(survivors, func(s lostquorum.Survived) bool { return s.ID == id }) {
+		return 0, fmt.Errorf(
+			"the plan does not cover member %s of cluster %s; create a report for %s, and then a new plan",
+			id,
+			cluster,
+			a.final.Data,
+		)
+	}
+	return id, nil
+}
+
+// identifyWithoutLog is like identify for a directory whose raft log is lost. There is no cluster ID to compare, so
+// the directory must be of the plan's generation and be exactly as it was reported.
+func (a *application) identifyWithoutLog(ctx context.Context) (base.MemberID, error) {
+	s, err := a.read(ctx, a.final)
+	if err != nil {
+		return 0, err
+	}
+	r := s.Report
+	if err := s.close(); err != nil {
+		return 0, err
+	}
+	survivors := planResult{Plan: &a.plan}.survivors()
+	for _, planned := range survivors {
+		unchanged := planned.LogMissing && planned.Term == r.Term && planned.Index == r.Index
+		if planned.ID.String() == r.Member && unchanged && !r.Lineage.Conflicts(a.plan.Lineage) {
+			return planned.ID, nil
+		}
+	}
+	return 0, fmt.Errorf("the plan does not cover member %s without its raft log; "+
+		"create a report for %s, and then a new plan", a.member, a.final.Data)
 }
 
 // build creates the new member from the survivor's state, or from the backup that the plan names.

@@ -58,14 +58,16 @@ func (r *recovering) ask(
 		asking.Go(func() {
 			for _, url := range others[i].URLs {
 				_, its, err := client.Members(ctx, url)
-				if err == nil && its == expected {
+				// If the cluster ID was lost with the raft log, any member at this URL may be one of ours.
+				ours := err == nil && (its == expected || expected == 0)
+				if ours {
 					reply, _ := client.Generation(ctx, url) // after an error, the generation is unknown
 					if reply.Lineage.Conflicts(lineage) {
 						others[i].Generation = reply.Lineage.ID
 						continue
 					}
 				}
-				others[i].Reachable = others[i].Reachable || err == nil && its == expected || isCertificateRejection(err)
+				others[i].Reachable = others[i].Reachable || ours || isCertificateRejection(err)
 			}
 		})
 	}

@@ -44,7 +44,7 @@ func (b *Backup) isOf(id base.GenerationID) bool { return b != nil && id != 0 &&
 type Plan struct {
 	Version int       `json:"version"`
 	Made    time.Time `json:"made"`
-	Cluster string    `json:"cluster"` // ID of the lost cluster
+	Cluster string    `json:"cluster"` // ID of the lost cluster; empty if no survivor knows it
 	// Lineage is the generation of the lost cluster. Its ID is 0 if no survivor knows it.
 	Lineage base.Lineage `json:"lineage,omitzero"`
 	// Survivor becomes the only member of a new cluster. Its ID there is NewMember.
@@ -97,6 +97,8 @@ type Survived struct {
 	Data     string     `json:"data"`
 	Log      bool       `json:"raft_log_whole"`
 	Removed  bool       `json:"removed,omitempty"`
+	// LogMissing means that the member has only its last checkpoint.
+	LogMissing bool `json:"raft_log_missing,omitempty"`
 }
 
 // CanStart reports whether the member can run as it is, and vote.
@@ -181,6 +183,7 @@ func Make(reports []Report, o Options) (*Plan, error) {
 	}
 	p.NewRevision = max(backup.StartRevision(last, o.Now), o.MinRevision)
 	for _, r := range reports {
+		p.Cluster = cmp.Or(p.Cluster, r.Cluster)
 		// Clients may also have seen the revisions of the survivors whose data is not used.
 		p.NewRevision = max(p.NewRevision, backup.StartRevision(r.Revision, o.Now))
 		if r.Member != newest.Member {
@@ -225,7 +228,7 @@ func (r *Report) survived() Survived {
 			s.Member = m
 		}
 	}
-	s.ID, s.Name = r.id(), r.title()
+	s.ID, s.Name, s.LogMissing = r.id(), r.title(), r.LogMissing
 	if len(s.PeerURLs) == 0 { // it was removed; `etcdctl member update` corrects it
 		s.PeerURLs = []string{"http://localhost:2380"}
 	}
@@ -248,18 +251,14 @@ func check(reports []Report) error {
 				r.Version,
 				ReportVersion,
 			)
-		case r.Cluster != reports[0].Cluster:
-			return fmt.Errorf(
-				"%s belongs to cluster %s, but %s belongs to cluster %s",
-				reports[0].title(),
-				reports[0].Cluster,
-				r.title(),
-				r.Cluster,
-			)
-		case slices.ContainsFunc(reports[:i], func(o Report) bool { return o.Member == r.Member }):
-			return fmt.Errorf("there are two reports for member %s; use only the one with the newest data", r.title())
 		}
 		for _, o := range reports[:i] {
+			if err := checkSameCluster(&o, &r); err != nil {
+				return err
+			}
+			if o.Member == r.Member {
+				return fmt.Errorf("there are two reports for member %s; use only the one with the newest data", r.title())
+			}
 			if r.conflicts(&o) {
 				return fmt.Errorf(
 					"%s and %s have different histories, so their data cannot be compared: "+
@@ -269,6 +268,22 @@ func check(reports []Report) error {
 				)
 			}
 		}
+	}
+	return nil
+}
+
+// checkSameCluster returns an error if two members have different cluster IDs. If one of them lost the ID with its
+// raft log, both must know their generation, so that Report.conflicts can tell whether they belong together.
+func checkSameCluster(a, b *Report) error {
+	known := a.Cluster != "" && b.Cluster != ""
+	switch {
+	case known && a.Cluster != b.Cluster:
+		return fmt.Errorf("%s belongs to cluster %s, but %s belongs to cluster %s",
+			a.title(), a.Cluster, b.title(), b.Cluster)
+	case !known && (a.Lineage.ID == 0 || b.Lineage.ID == 0):
+		return fmt.Errorf("neither a cluster ID nor a generation shows that %s (revision %d) and %s (revision %d) "+
+			"belong to the same cluster, because a raft log is missing; create the plan without one of the two reports",
+			a.title(), a.Revision, b.title(), b.Revision)
 	}
 	return nil
 }

@@ -54,6 +54,11 @@ func TestMake(t *testing.T) {
 	damaged := func(r *Report) { r.Data = Damaged }
 	removed := func(r *Report) { r.Removed = true }
 	known := func(r *Report) { r.Lineage.ID = 7 }
+	noLog := func(generation base.GenerationID) Report {
+		r := reportOf(2, 3, 1, 12)
+		r.Cluster, r.Data, r.Log, r.LogMissing, r.Lineage.ID = "", Rebuilt, false, true, generation
+		return r
+	}
 	removedAndStale := []Report{reportOf(2, 3, 1, 7), with(reportOf(1, 3, 1, 9), removed)}
 	// m2 was an isolated leader, so its log is long but lacks what was committed in term 2.
 	removedAndDeposed := []Report{with(reportOf(2, 3, 1, 12), func(r *Report) { r.Committed, r.CommittedRevision = 4, 4 }),
@@ -114,6 +119,10 @@ func TestMake(t *testing.T) {
 			r.Voters = []Voters{{0, []string{"1", "3", "4"}}, {8, []string{"1", "2", "3", "4"}}}
 		}), reportOf(2, 4, 1, 8)}, Options{}, "- m1 8"},
 		{"two clusters", []Report{reportOf(1, 3, 1, 9), with(reportOf(2, 3, 1, 9), func(r *Report) { r.Cluster = "d" })}, Options{}, "belongs to cluster"},
+		{"no raft log", []Report{noLog(0)}, Options{}, "- m2 11"},
+		{"no raft log, same generation", []Report{noLog(7), with(reportOf(1, 3, 1, 9), known)}, Options{}, "- m2 11"},
+		{"no raft log, other generation", []Report{noLog(8), with(reportOf(1, 3, 1, 9), known)}, Options{}, "different histories"},
+		{"no raft log, unknown generation", []Report{noLog(7), reportOf(1, 3, 1, 9)}, Options{}, "neither a cluster ID nor a generation"},
 		{"two reports of one member", []Report{reportOf(1, 5, 1, 9), reportOf(1, 5, 1, 9)}, Options{}, "two reports"},
 		{"a later format", []Report{with(reportOf(1, 5, 1, 9), func(r *Report) { r.Version++ })}, Options{}, "has version 2"},
 		{"another file", []Report{{}}, Options{}, "is not a report"},
@@ -129,6 +138,9 @@ func TestMake(t *testing.T) {
 			}
 			if p.Differ != nil {
 				got += " differ " + strings.Join(p.Differ, " ")
+			}
+			if want := c.reports[len(c.reports)-1].Cluster; p.Cluster != want {
+				t.Errorf("%s: the plan's cluster is %q, want %q", c.name, p.Cluster, want)
 			}
 			if p.NewRevision != 5e9 || p.Raise != 5e9-last || len(p.Others) != len(c.reports)-1 ||
 				len(p.Join) != len(p.Survivor.survivorsOf(c.reports))-1 {

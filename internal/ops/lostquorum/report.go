@@ -15,7 +15,7 @@ type Report struct {
 	Version int                 `json:"version"`
 	Member  string              `json:"member"` // ID in hexadecimal, like Cluster and Voters
 	Name    string              `json:"name"`
-	Cluster string              `json:"cluster"`
+	Cluster string              `json:"cluster"` // empty if the ID was lost with the raft log
 	Members []membership.Member `json:"members"` // at the end of the raft log
 	// Lineage is the member's generation, and Origin is the digest of the state that it was restored from.
 	// FirstRevision is the revision at which its raft log began. Each is zero if it is unknown.
@@ -41,6 +41,9 @@ type Report struct {
 	Log     bool   `json:"raft_log_whole"`
 	Damage  string `json:"damage,omitempty"`
 	Removed bool   `json:"removed,omitempty"` // the member's own raft log shows its removal from the cluster
+
+	// LogMissing means that there is no raft log at all, so the data comes from the last checkpoint.
+	LogMissing bool `json:"raft_log_missing,omitempty"`
 
 	joined *base.Lineage // base.Origin.Joined, while the report is being made
 }

@@ -38,7 +38,8 @@ type Source struct {
 	Clock clock.Clock
 	// Progress, if not nil, is called with the number of bytes read.
 	Progress func(bytes int)
-	// Member and Cluster, if set, identify a member whose raft log is missing. Its newest checkpoint is then used alone.
+	// Member, if set, identifies a member whose raft log is missing. Its newest checkpoint is then used alone.
+	// Cluster is the ID of that member's cluster, or 0 if it is unknown.
 	Member  base.MemberID
 	Cluster base.ClusterID
 
@@ -71,7 +72,10 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 	id, cluster, err := wal.ParseMetadata(log.Metadata)
 	switch {
 	case src.noLog:
-		r.Member, r.Cluster, r.Data, r.Log = src.Member.String(), src.Cluster.String(), Rebuilt, false
+		r.Member, r.Data, r.Log, r.LogMissing = src.Member.String(), Rebuilt, false, true
+		if src.Cluster != 0 {
+			r.Cluster = src.Cluster.String()
+		}
 		damage = errors.New("the raft log is missing")
 	case err == nil && len(log.Metadata) > 0:
 		r.Member, r.Cluster = id.String(), cluster.String()
@@ -130,6 +134,30 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 	}
 	r.Data, r.Log, r.Term, r.Index = Damaged, damage == nil, log.LastTerm, log.LastIndex
 	return &Survivor{Report: r}, nil
+}
+
+// Members returns the members that the newest readable checkpoint lists. It does not need the raft log.
+func Members(src Source) ([]membership.Member, error) {
+	checkpoints, err := checkpoint.List(src.FS, src.Dirs.Checkpoints)
+	if err != nil {
+		return nil, err
+	}
+	files := encryption.FS{FS: src.FS, Keys: src.Keys}
+	var failures []error
+	for _, applied := range checkpoints {
+		ck, err := checkpoint.Read(files, path.Join(src.Dirs.Checkpoints, checkpoint.FileName(applied)))
+		if err != nil {
+			failures = append(failures, err)
+			continue
+		}
+		members := membership.NewStore(math.MaxInt)
+		section, _ := ck.Section(state.SectionMembers)
+		if err := members.Restore(section); err != nil {
+			return nil, err
+		}
+		return members.All(), nil
+	}
+	return nil, errors.Join(failures...)
 }
 
 // checkDivergence returns an error if the member stopped because its data differed, and still has that

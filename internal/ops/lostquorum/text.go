@@ -45,6 +45,13 @@ func (p *Plan) MayBeLost() string {
 			own,
 			own,
 		)
+	case p.Survivor.LogMissing:
+		return fmt.Sprintf(
+			"Any writes after revision %s are lost, because the raft log of %s is missing and its last checkpoint "+
+				"ends there. There is no way to tell how many there were.",
+			kept,
+			own,
+		)
 	case p.Survivor.Removed:
 		return fmt.Sprintf(
 			"All writes after revision %s are lost, because %s was removed from the cluster at that point.",

@@ -1,0 +1,91 @@
+package etcdutl
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/testing/adopttest"
+)
+
+// withoutRaftLog creates member "a" of three at revision 21, and deletes its separate raft log.
+func withoutRaftLog(t *testing.T) (dir, walDir string) {
+	t.Helper()
+	walDir = filepath.ToSlash(t.TempDir()) + "/wal"
+	dir, _ = restored(t, snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20}), "--wal-dir", walDir,
+		"--name", "a", "--initial-advertise-peer-urls", "http://a:1",
+		"--initial-cluster", "a=http://a:1,b=http://b:1,c=http://c:1")
+	must(t, vfs.OS{}.RemoveAll(walDir))
+	return dir, walDir
+}
+
+// wantRecover runs `etcdutl recover`, checks its exit code and output, and returns its standard output.
+func wantRecover(t *testing.T, code int, want string, args ...string) string {
+	t.Helper()
+	rc, stdout, stderr := recoverWith("", args...)
+	if rc != code || !strings.Contains(stdout+stderr, want) {
+		t.Fatalf("recover %q: exit code %d, output:\n%s%s\nwant %d and %q", args, rc, stdout, stderr, code, want)
+	}
+	return stdout
+}
+
+// planWithoutRaftLog returns the name of a plan that recovers from member "a" alone.
+func planWithoutRaftLog(t *testing.T, dir, walDir string) string {
+	t.Helper()
+	work := filepath.ToSlash(t.TempDir())
+	report := wantRecover(t, 0, `"revision": 21,`, "report", dir, "--wal-dir", walDir, "--member", "a")
+	must(t, vfs.WriteFile(vfs.OS{}, work+"/a.json", []byte(report)))
+	wantRecover(t, 0, "Any writes after revision 21 are lost, because the raft log of a is missing",
+		"plan", work+"/a.json", "-o", work+"/plan")
+	return work + "/plan"
+}
+
+func TestRecoverWithoutRaftLog(t *testing.T) {
+	dir, walDir := withoutRaftLog(t)
+	wantRecover(t, 1, "pass --member", dir, "--wal-dir", walDir)
+	wantRecover(t, 1, `--member "d" does not identify one member`, dir, "--wal-dir", walDir, "--member", "d")
+	wantRecover(t, 0, "etcdutl recover report "+dir+" --wal-dir "+walDir+" --member a > a.json",
+		dir, "--wal-dir", walDir, "--member", "a")
+	plan := planWithoutRaftLog(t, dir, walDir)
+	apply := []string{"apply", plan, dir, "--yes", "--wal-dir", walDir}
+	wantRecover(t, 1, "pass --member", apply...)
+	wantRecover(t, 1, "the plan does not cover", append(apply, "--member", "b")...)
+	for range 2 { // The second run must not mistake the new raft log for the old one.
+		wantRecover(t, 0, "a is the only member of the new cluster", append(apply, "--member", "a")...)
+		wantRecover(t, exitNotNeeded, "No recovery is needed. Start a.", dir, "--wal-dir", walDir)
+	}
+	wantRecover(t, 1, "leave out --member", dir, "--wal-dir", walDir, "--member", "a")
+}
+
+// TestRecoverWithoutRaftLogOthersRun checks that running members prevent a recovery even though the ID of the
+// cluster was lost with the raft log.
+func TestRecoverWithoutRaftLogOthersRun(t *testing.T) {
+	dir, walDir := withoutRaftLog(t)
+	plan := planWithoutRaftLog(t, dir, walDir)
+	others := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("X-Etcd-Cluster-ID", "def")
+		_, _ = io.WriteString(w, "[]")
+	}))
+	defer others.Close()
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", others.Listener.Addr().String())
+	}
+	rc, out, stderr := recoverAmong(dial, "", "apply", plan, dir, "--yes", "--wal-dir", walDir, "--member", "a")
+	if rc != exitNotNeeded {
+		t.Errorf("recover apply: exit code %d, want %d; output:\n%s%s", rc, exitNotNeeded, out, stderr)
+	}
+}
+
+// TestRecoverEtcdWithoutRaftLog checks that the error names the command that can use etcd's database alone.
+func TestRecoverEtcdWithoutRaftLog(t *testing.T) {
+	dir := lostMember(t)
+	must(t, vfs.OS{}.RemoveAll(dir+"/member/wal"))
+	wantRecover(t, 1, "etcdutl snapshot restore "+dir+"/member/snap/db --skip-hash-check", dir)
+	restored(t, dir+"/member/snap/db", "--skip-hash-check")
+}
