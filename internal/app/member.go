@@ -450,6 +450,9 @@ func (m *Member) newReplica() (*replica.Replica, error) {
 		MaxReceivedBytes: int(m.plan.received),
 		MaxUnstoredBytes: m.plan.unstored,
 	}
+	if f := m.out.flight; f != nil {
+		c.CheckRemoval = f.pilot.CheckRemoval
+	}
 	if wrap := m.out.WrapTransport; wrap != nil {
 		c.Transport = wrap(c.Transport)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -223,6 +224,31 @@ func (f *fleet) remove(m, via *machine) {
 	})
 }
 
+// removeAtOnce asks via[i] to remove voters[i], all at the same moment. At least one removal must succeed, and none may
+// leave too few voters. Several may succeed, because a removed member joins again.
+func (f *fleet) removeAtOnce(voters, via []*machine) {
+	f.t.Helper()
+	f.wait(10 * time.Second) // --strict-reconfig-check counts only connections that have lasted.
+	ctx, cancel := context.WithTimeout(f.life, callTimeout)
+	defer cancel()
+	responses, failures := make([]*pb.MemberRemoveResponse, len(voters)), make([]error, len(voters))
+	var calls sync.WaitGroup
+	for i, m := range voters {
+		request := &pb.MemberRemoveRequest{ID: uint64(m.member().ID())}
+		calls.Go(func() { responses[i], failures[i] = via[i].member().Server.Cluster.MemberRemove(ctx, request) })
+	}
+	calls.Wait()
+	if !slices.Contains(failures, nil) {
+		f.t.Errorf("the removals returned %v, want one to succeed", failures)
+	}
+	for i, response := range responses {
+		remaining := slices.DeleteFunc(response.GetMembers(), (*pb.Member).GetIsLearner)
+		if got, want := len(remaining), len(f.all())-1; failures[i] == nil && got < want {
+			f.t.Errorf("the removal of %s left %d voters, want at least %d", voters[i].name, got, want)
+		}
+	}
+}
+
 // TestAutopilotLessons repeats the incidents that other systems have had.
 func TestAutopilotLessons(t *testing.T) {
 	runFleetScenarios(t, []fleetScenario{
@@ -352,6 +378,13 @@ func TestAutopilotCommands(t *testing.T) {
 			if want := "at least 2 voters must remain"; err == nil || !strings.Contains(err.Error(), want) {
 				f.t.Errorf("the second removal returned %v, want an error containing %q", err, want)
 			}
+		}},
+		{"remove two voters at once", fleetFlags{size: 5}, func(f *fleet, m []*machine) {
+			f.create()
+			followers := slices.DeleteFunc(slices.Clone(m), func(m *machine) bool {
+				return m.member().Server.Leader().Term() != 0
+			})
+			f.removeAtOnce(followers[:2], followers[2:])
 		}},
 		{"init from an earlier point", fleetFlags{size: 1, backups: true}, func(f *fleet, m []*machine) {
 			point := f.createWithEarlierPoint()

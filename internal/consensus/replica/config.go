@@ -149,6 +149,9 @@ type Config struct {
 	// ReachedBy reports whether another member can connect to this member, rather than only the other
 	// way around. It may be nil. It is called with the raft lock held, and must not block.
 	ReachedBy func(id base.MemberID) bool
+	// CheckRemoval is called on the leader before the removal of a voter enters the log. An error rejects this member's
+	// own proposal, and drops a forwarded one. It may be nil. It is called with the raft lock held, and must not block.
+	CheckRemoval func(remainingVoters int) error
 	// Advanced is called on each tick if entries were applied since the previous tick. It may be nil. It is
 	// called with the raft lock held and must not block.
 	Advanced func()

@@ -225,8 +225,8 @@ func (r *Replica) entry(p *Proposal) (*pb.Entry, error) {
 		return nil, err
 	}
 	e := &pb.Entry{Type: pb.EntryConfChange.Enum(), Data: data}
-	if r.removesLastVoter([]*pb.Entry{e}) {
-		return nil, ErrLastVoter
+	if err := r.checkRemoval(e); err != nil {
+		return nil, err
 	}
 	return e, nil
 }

@@ -188,6 +188,50 @@ func TestLastVoterStays(t *testing.T) {
 	}
 }
 
+// TestCheckRemoval checks that the leader applies Config.CheckRemoval to its own and to forwarded proposals, even if a
+// removal arrives while another is in progress, and that it keeps the entries that were forwarded along with them.
+func TestCheckRemoval(t *testing.T) {
+	errTooFew := errors.New("too few voters")
+	c := newClusterOf(t, 4, 4, func(cfg *Config) {
+		cfg.CheckRemoval = func(remainingVoters int) error {
+			if remainingVoters < 3 {
+				return errTooFew
+			}
+			return nil
+		}
+	})
+	l := c.leader()
+	c.proposeUntil(l, "before", c.nodes...)
+	others := c.others(l)
+	removal := func(n *node) *pb.ConfChange {
+		return &pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(uint64(n.id))}
+	}
+	forward := func(text string, removed ...*node) {
+		m := &pb.Message{Type: pb.MsgProp.Enum(), From: proto.Uint64(uint64(others[2].id)), To: proto.Uint64(uint64(l.id))}
+		for _, n := range removed {
+			data, err := proto.Marshal(removal(n))
+			must(t, err)
+			m.Entries = append(m.Entries, &pb.Entry{Type: pb.EntryConfChange.Enum(), Data: data})
+		}
+		m.Entries = append(m.Entries, &pb.Entry{Data: []byte(text)})
+		l.Receive(m)
+		l.machine.untilApplied(text)
+	}
+	forward("with both removals", others[0], others[1])
+	c.tickUntil("the first removal", func() bool { return len(l.machine.capture().conf.GetVoters()) < 4 })
+	forward("with the second removal", others[1])
+
+	rejected := make(chan error, 1)
+	must(t, l.Propose(&Proposal{Conf: removal(others[1]), Rejected: func(err error) { rejected <- err }}))
+	if err := await(t, rejected, "the rejection"); !errors.Is(err, errTooFew) {
+		t.Errorf("the leader's own removal was rejected with %v, want %v", err, errTooFew)
+	}
+	c.proposeUntil(l, "after", l)
+	if got := l.machine.capture().conf.GetVoters(); len(got) != 3 {
+		t.Errorf("the voters are %v, want three", got)
+	}
+}
+
 // TestRemovedLeaderHandsOver checks that another member becomes the leader without the clock advancing. The
 // removal is applied and writes continue, whichever member got the request.
 func TestRemovedLeaderHandsOver(t *testing.T) {

@@ -192,7 +192,9 @@ func (r *Replica) takeForwarded() {
 			break
 		}
 		taken.add(bytes)
-		if !r.removesLastVoter(m.Entries) {
+		// A rejected change is dropped like a lost message. The other entries are unrelated requests.
+		m.Entries = slices.DeleteFunc(m.Entries, func(e *pb.Entry) bool { return r.checkRemoval(e) != nil })
+		if len(m.Entries) > 0 {
 			r.backlog += entriesBytes(m.Entries)
 			r.proposeForwarded(m)
 		}
@@ -205,25 +207,34 @@ func (r *Replica) takeForwarded() {
 	r.overflow.signal()
 }
 
-// removesLastVoter reports whether entries proposed to this leader would remove the last voter: raft
-// panics when a member applies that. Raft accepts one change at a time, so the current
-// configuration decides.
-func (r *Replica) removesLastVoter(ents []*pb.Entry) bool {
-	if !r.state.IsLeader {
-		return false
+// checkRemoval returns an error if an entry proposed to this leader would leave too few voters. The last voter always
+// stays, because raft panics when a member applies its removal. Raft accepts a change only after all earlier changes
+// are applied, and a postponed change is checked again, so concurrent changes cannot get around the check.
+func (r *Replica) checkRemoval(e *pb.Entry) error {
+	if !r.state.IsLeader || e.GetType() != pb.EntryConfChange {
+		return nil
 	}
-	for _, e := range ents {
-		var cc pb.ConfChange
-		if e.GetType() != pb.EntryConfChange || proto.Unmarshal(e.Data, &cc) != nil {
-			continue
-		}
-		voters := r.rn.Status().Config.Voters.IDs()
-		_, votes := voters[cc.GetNodeId()]
-		goes := cc.GetType() == pb.ConfChangeRemoveNode || cc.GetType() == pb.ConfChangeAddLearnerNode
-		if goes && votes && len(voters) == 1 {
-			r.log.Error("refused to remove the last voting member", zap.Stringer("member", base.MemberID(cc.GetNodeId())))
-			return true
-		}
+	var cc pb.ConfChange
+	if err := proto.Unmarshal(e.Data, &cc); err != nil {
+		return err
 	}
-	return false
+	voters := r.rn.Status().Config.Voters.IDs()
+	_, votes := voters[cc.GetNodeId()]
+	goes := cc.GetType() == pb.ConfChangeRemoveNode || cc.GetType() == pb.ConfChangeAddLearnerNode
+	if !goes || !votes {
+		return nil
+	}
+	member := zap.Stringer("member", base.MemberID(cc.GetNodeId()))
+	if len(voters) == 1 {
+		r.log.Error("refused to remove the last voting member", member)
+		return ErrLastVoter
+	}
+	if r.cfg.CheckRemoval == nil {
+		return nil
+	}
+	err := r.cfg.CheckRemoval(len(voters) - 1)
+	if err != nil {
+		r.log.Warn("rejected the removal of a voting member", member, zap.Error(err))
+	}
+	return err
 }

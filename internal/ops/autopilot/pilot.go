@@ -504,8 +504,9 @@ func (p *Pilot) Note() string {
 	return p.mu.status.Reason
 }
 
-// CheckRemoval returns an error if an operator's removal of a voter would leave too few of them. The cluster could
-// then commit without a majority of the peers, next to a cluster that the other peers have recovered.
+// CheckRemoval returns an error if the removal of a voter would leave too few of them. The cluster could then commit
+// without a majority of the peers, next to a cluster that the other peers have recovered. CheckRemoval is called with
+// the raft lock held, so the pilot must never call its member while it holds p.mu.
 func (p *Pilot) CheckRemoval(remainingVoters int) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

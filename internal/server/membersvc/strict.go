@@ -104,7 +104,8 @@ func (m *Manager) checkRemove(id base.MemberID) error {
 }
 
 // LimitRemovals adds a check for an operator's removal of a voter, which applies even without Config.Strict. It must be
-// called before clients are served.
+// called before clients are served. The check only gives the client a prompt error; concurrent removals can all pass
+// it, so the leader must enforce the same limit with replica.Config.CheckRemoval.
 func (m *Manager) LimitRemovals(check func(remainingVoters int) error) { m.limitRemovals = check }
 
 func (m *Manager) reject(request string, why error) error {
