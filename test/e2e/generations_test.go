@@ -257,8 +257,14 @@ func TestGenerationOfStoppedLearner(t *testing.T) {
 	learner.Terminate(t)
 
 	ms[2].Terminate(t)
+	ms[2].Flags = append(ms[2].Flags, "--backup-url", "file://"+filepath.ToSlash(t.TempDir()))
 	convert(ms[2])
 	ms[2].Log.Await(t, "the generation is not settled yet")
+	eventually(t, "backup status to name the learner", func() bool {
+		// The command fails, because it reports a problem.
+		out, _ := harness.Command(t, "etcdctl", "--endpoints", ms[2].ClientURL(), "backup", "status").CombinedOutput()
+		return strings.Contains(string(out), "learner learner (") && strings.Contains(string(out), "etcdctl member remove")
+	})
 	learner.Start()
 	wantGeneration(t, want, ms[2])
 }

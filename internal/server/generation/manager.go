@@ -2,6 +2,7 @@ package generation
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -26,6 +27,13 @@ const (
 	minPause   = 100 * time.Millisecond
 	maxPause   = 2 * time.Second
 	hashPauses = 10
+)
+
+// A wait for the first ID is logged once it has lasted for warnDelay, which is longer than an ordinary restart of
+// another member, and again after every warnReminder.
+const (
+	warnDelay    = time.Minute
+	warnReminder = 10 * time.Minute
 )
 
 // Config is the configuration of a Manager.
@@ -83,6 +91,7 @@ type Manager struct {
 
 	disputed chan struct{} // see Disputed
 	verdict  atomic.Pointer[Verdict]
+	obstacle atomic.Pointer[error] // see Obstacle
 
 	// These fields belong to Run.
 	findings map[base.MemberID]finding
@@ -100,6 +109,15 @@ func New(cfg Config) *Manager {
 // Current returns the generation of the cluster, whose ID is 0 while it is unknown. In a cluster that was
 // bootstrapped or restored by Keelson, it is known before Config.Ready is closed. Current does not block.
 func (m *Manager) Current() base.Generation { return m.cfg.Machine.Generation.Lineage().Generation }
+
+// Obstacle returns why the last attempt to settle an unknown generation failed, or nil if none has failed. It names the
+// members that this member waits for. The result is meaningless once the generation is known. Obstacle does not block.
+func (m *Manager) Obstacle() error {
+	if err := m.obstacle.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
 
 // Report returns this member's response to a peer that asks for its generation.
 func (m *Manager) Report() peerapi.GenerationReply {
@@ -216,6 +234,7 @@ func (m *Manager) Run() {
 		return
 	}
 	ctx := m.cfg.Life.Context()
+	warnAt := m.cfg.Clock.Now().Add(warnDelay)
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		if m.Current().ID != 0 && !m.differs() {
 			select {
@@ -225,8 +244,13 @@ func (m *Manager) Run() {
 			}
 		}
 		m.hashing = 0
-		if err := m.settle(ctx); err != nil {
+		if err := m.settle(ctx); err != nil && ctx.Err() == nil {
+			m.obstacle.Store(&err)
 			m.cfg.Logger.Debug("the generation is not settled yet", zap.Error(err))
+			if now := m.cfg.Clock.Now(); m.Current().ID == 0 && !now.Before(warnAt) {
+				m.cfg.Logger.Warn("automatic backups and self-repair are waiting for a generation ID", zap.Error(err))
+				warnAt = now.Add(warnReminder)
+			}
 		}
 		if !m.cfg.Life.Sleep(ctx, max(pause, hashPauses*m.hashing)) {
 			return
@@ -266,7 +290,7 @@ func (m *Manager) settle(ctx context.Context) error {
 		switch {
 		case p.reply.Unsupported:
 		case !same[p.ID]:
-			waiting = fmt.Errorf("member %s is not known to have the same keys", p.ID)
+			waiting = also(waiting, fmt.Errorf("%s is not known to have the same keys", m.describe(p.Member)))
 		case p.reply.Lineage.ID != 0:
 			return m.learn(ctx, p.reply.Lineage, s.index)
 		}
@@ -297,7 +321,7 @@ type survey struct {
 	revision int64 // this member's revision at the index
 	// peers are the members that have applied the index, and the etcd members.
 	peers []peer
-	// missing says why some member is not among the peers. Such a member may have an ID, even if it is a learner.
+	// missing says why members are not among the peers. Such a member may have an ID, even if it is a learner.
 	missing error
 }
 
@@ -326,9 +350,10 @@ func (m *Manager) survey(ctx context.Context) (survey, error) {
 		}
 		switch {
 		case err != nil:
-			s.missing = err
+			s.missing = also(s.missing, fmt.Errorf("%s does not respond (%w), so start it, or if it is gone for good, "+
+				"run `etcdctl member remove %s`", m.describe(other), err, other.ID))
 		case isBehind(reply):
-			s.missing = fmt.Errorf("member %s has not applied entry %d yet", other.ID, s.index)
+			s.missing = also(s.missing, fmt.Errorf("%s has not applied entry %d yet", m.describe(other), s.index))
 		default:
 			s.peers = append(s.peers, peer{other, reply})
 		}
@@ -336,9 +361,26 @@ func (m *Manager) survey(ctx context.Context) (survey, error) {
 	return s, nil
 }
 
+// also adds a reason to the earlier ones, which may be nil. Unlike errors.Join, it keeps them on one line.
+func also(earlier, reason error) error {
+	if earlier == nil {
+		return reason
+	}
+	return fmt.Errorf("%w; %w", earlier, reason)
+}
+
+// describe names a member in a message. It points out learners, because a cluster works without them, so a dead one
+// is easily overlooked.
+func (m *Manager) describe(other membership.Member) string {
+	if other.IsLearner {
+		return "learner " + m.cfg.Machine.Members.Describe(other.ID)
+	}
+	return "member " + m.cfg.Machine.Members.Describe(other.ID)
+}
+
 // askMember asks a member for its generation, trying its URLs in order.
 func (m *Manager) askMember(ctx context.Context, other membership.Member) (peerapi.GenerationReply, error) {
-	failure := fmt.Errorf("member %s does not respond as a member of this cluster", other.ID)
+	failure := errors.New("it is not connected as a member of this cluster")
 	for _, url := range other.PeerURLs {
 		asking, cancel := m.cfg.Life.WithTimeout(ctx, m.cfg.ElectionTimeout+time.Second)
 		reply, err := m.cfg.Peers.Generation(asking, url)

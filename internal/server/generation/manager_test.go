@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/membershippb"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"keelson/internal/base"
 	"keelson/internal/base/clock"
@@ -175,4 +178,47 @@ func TestVerdictOutlastsSilence(t *testing.T) {
 	if got, want := f.try(t), (outcome{ID: 7}); got != want {
 		t.Errorf("outcome once the keys are equal = %+v, want %+v", got, want)
 	}
+}
+
+// TestSilentMemberIsNamed checks that a member that keeps waiting for a generation ID says which members it waits for
+// and what to do, and that following the advice ends the wait.
+func TestSilentMemberIsNamed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, 0, []other{{down: true}, {learner: true, down: true}, {behind: true}})
+		core, logs := observer.New(zap.WarnLevel)
+		ready := make(chan struct{})
+		close(ready)
+		f.cfg.Logger, f.cfg.Ready = zap.New(core), ready
+		f.cfg.Life.Go("generation", f.Run)
+		warningsAfter := func(d time.Duration) int {
+			f.cfg.Life.Sleep(t.Context(), d)
+			synctest.Wait()
+			return logs.Len()
+		}
+		if got := warningsAfter(30 * time.Second); got != 0 {
+			t.Errorf("got %d warnings within the time that a restart takes, want none", got)
+		}
+		if got := warningsAfter(2 * time.Minute); got != 1 {
+			t.Fatalf("got %d warnings after minutes of waiting, want 1", got)
+		}
+		logged := fmt.Sprint(logs.All()[0].ContextMap())
+		for _, want := range []string{"member 2 does not respond", "learner 3 does not respond", "member remove 3`"} {
+			if !strings.Contains(logged, want) {
+				t.Errorf("the warning has the fields %s, want them to contain %q", logged, want)
+			}
+			if got := fmt.Sprint(f.Obstacle()); !strings.Contains(got, want) {
+				t.Errorf("Obstacle = %s, want it to contain %q", got, want)
+			}
+		}
+		if got := warningsAfter(10 * time.Minute); got != 2 || f.claimed {
+			t.Fatalf("ten minutes later, got %d warnings and claimed = %v, want 2 and no claim", got, f.claimed)
+		}
+
+		f.others[0], f.others[2] = other{}, other{}
+		f.cfg.Machine.Members.Apply(raftpb.ConfChangeRemoveNode, membership.Change{Member: membership.Member{ID: 3}})
+		warningsAfter(2 * maxPause)
+		if !f.claimed {
+			t.Error("no ID was claimed after the learner was removed, want a claim")
+		}
+	})
 }

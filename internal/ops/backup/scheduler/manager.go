@@ -86,6 +86,7 @@ type Member interface {
 // Generation knows the generation of the cluster and starts a new one, as generation.Manager does.
 type Generation interface {
 	Current() base.Generation
+	Obstacle() error
 	Fork(ctx context.Context, from base.GenerationID, branchRevision int64) error
 }
 

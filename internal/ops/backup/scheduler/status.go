@@ -85,7 +85,7 @@ func (m *Manager) status(ctx context.Context) *keelsonv1.BackupStatusResponse {
 	m.describeMember(r)
 	id := m.cfg.Generation.Current().ID
 	if id == 0 {
-		r.Problems = []string{errNoGeneration.Error()}
+		r.Problems = []string{m.whyNoGeneration().Error()}
 		return r.BackupStatusResponse
 	}
 	r.Generation = id.String()

@@ -18,6 +18,14 @@ import (
 var errNoGeneration = errors.New("the backups are waiting for the cluster to get a generation ID, " +
 	"which needs every member, including learners, to be reachable and to have the same keys")
 
+// whyNoGeneration returns errNoGeneration, along with the members that the cluster is waiting for if they are known.
+func (m *Manager) whyNoGeneration() error {
+	if obstacle := m.cfg.Generation.Obstacle(); obstacle != nil {
+		return fmt.Errorf("%w: %w", errNoGeneration, obstacle)
+	}
+	return errNoGeneration
+}
+
 // known is a position that is in this member's history.
 type known struct {
 	generation base.GenerationID
