@@ -224,6 +224,12 @@ func (f *fleet) remove(m, via *machine) {
 	})
 }
 
+// followersOf returns the machines whose members do not lead.
+func followersOf(machines []*machine) []*machine {
+	leads := func(m *machine) bool { return m.member().Server.Leader().Term() != 0 }
+	return slices.DeleteFunc(slices.Clone(machines), leads)
+}
+
 // removeAtOnce asks via[i] to remove voters[i], all at the same moment. At least one removal must succeed, and none may
 // leave too few voters. Several may succeed, because a removed member joins again.
 func (f *fleet) removeAtOnce(voters, via []*machine) {
@@ -373,17 +379,15 @@ func TestAutopilotCommands(t *testing.T) {
 			f.remove(m[2], m[0])
 			ctx, cancel := context.WithTimeout(f.life, callTimeout)
 			defer cancel()
-			request := &pb.MemberRemoveRequest{ID: uint64(m[1].member().ID())}
-			_, err := m[0].member().Server.Cluster.MemberRemove(ctx, request)
+			follower := followersOf(m[:2])[0].member() // Only its own check can give a follower's client the reason.
+			_, err := follower.Server.Cluster.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: uint64(follower.ID())})
 			if want := "at least 2 voters must remain"; err == nil || !strings.Contains(err.Error(), want) {
 				f.t.Errorf("the second removal returned %v, want an error containing %q", err, want)
 			}
 		}},
 		{"remove two voters at once", fleetFlags{size: 5}, func(f *fleet, m []*machine) {
 			f.create()
-			followers := slices.DeleteFunc(slices.Clone(m), func(m *machine) bool {
-				return m.member().Server.Leader().Term() != 0
-			})
+			followers := followersOf(m)
 			f.removeAtOnce(followers[:2], followers[2:])
 		}},
 		{"init from an earlier point", fleetFlags{size: 1, backups: true}, func(f *fleet, m []*machine) {
