@@ -16,7 +16,12 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [sim TIME=1h, fuzz TIME=2m, vulncheck, cross, -C test autopilot-long]
+        target:
+          - sim TIME=1h
+          - sim TIME=1h ARGS='-run ^TestAutopilot$$'
+          - fuzz TIME=2m
+          - vulncheck
+          - cross
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
@@ -30,3 +35,33 @@ jobs:
         with:
           name: fuzz-corpus
           path: "**/testdata/fuzz"
+
+  kubernetes:
+    name: make -C test ${{ matrix.target }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    # .ci/install.sh needs root on Debian, and the pod tests need to create namespaces and mount file systems.
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --init
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [autopilot-long, pods-long]
+    env:
+      # Fail, rather than skip the tests, if a program is missing.
+      KEELSON_REQUIRE_KUBERNETES: "1"
+    steps:
+      - uses: actions/checkout@v5
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      # The checkout belongs to another user, and go build fails if git refuses to read it.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Install Kubernetes and run the tests
+        shell: bash
+        run: |
+          source .ci/install.sh
+          install_kubernetes
+          make -C test ${{ matrix.target }}
