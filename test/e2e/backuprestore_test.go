@@ -151,8 +151,8 @@ func TestBackupWithoutKeelson(t *testing.T) {
 	if etcd == "" {
 		t.Skip("KEELSON_ETCD_BIN is not set")
 	}
-	theirs := filepath.Join(filepath.Dir(etcd), "etcdutl")
-	for _, program := range []string{"age", "zstd", theirs} {
+	theirs := upstreamEtcdutl(t)
+	for _, program := range []string{"age", "zstd"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skipf("a program is missing: %v", err)
 		}

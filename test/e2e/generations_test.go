@@ -64,6 +64,17 @@ func snapshotWith(t *testing.T, value string) string {
 	return file
 }
 
+// upstreamEtcdutl returns the path of etcd's own etcdutl, or skips the test. Only "snapshot restore" is sure to
+// work, because "make test-all" provides test/compat/etcdutlref.
+func upstreamEtcdutl(t *testing.T) string {
+	t.Helper()
+	path := os.Getenv("KEELSON_ETCDUTL_BIN")
+	if path == "" {
+		t.Skip("KEELSON_ETCDUTL_BIN is not set")
+	}
+	return path
+}
+
 func restoreMember(t *testing.T, etcdutl, file string, m *harness.Member) {
 	harness.Run(t, etcdutl, "snapshot", "restore", file, "--name", m.Name, "--data-dir", m.Dir,
 		"--initial-cluster", m.Cluster, "--initial-advertise-peer-urls", m.PeerURL())
@@ -121,10 +132,7 @@ func TestRestoredMembersNeedTheSameData(t *testing.T) {
 // TestRestoreNextToEtcdutl restores one member with etcd's own etcdutl, which records no origin.
 func TestRestoreNextToEtcdutl(t *testing.T) {
 	skipIfShort(t)
-	theirs := filepath.Join(filepath.Dir(os.Getenv("KEELSON_ETCD_BIN")), "etcdutl")
-	if _, err := os.Stat(theirs); err != nil || !filepath.IsAbs(theirs) {
-		t.Skip("there is no etcdutl next to KEELSON_ETCD_BIN")
-	}
+	theirs := upstreamEtcdutl(t)
 	t.Parallel()
 	file, ms := snapshotWith(t, "value"), harness.NewCluster(t, 3)
 	for i, etcdutl := range []string{theirs, "etcdutl", "etcdutl"} {

@@ -45,7 +45,7 @@ var allSuites = []suite{
 	},
 	{name: "pods", dir: "test/kubernetes/pods", args: []string{"."}},
 	{name: "sim", args: []string{"./test/sim"}},
-	{name: "e2e", args: []string{"./test/e2e"}, prepare: withEtcd(etcd35, etcd36, etcd37)},
+	{name: "e2e", args: []string{"./test/e2e"}, prepare: withEtcd(etcd35, etcd36, etcd37, etcdutl37)},
 	{name: "transport", dir: "test/transport", args: []string{"./..."}, prepare: withEtcd(etcd37)},
 	{name: "upgrade", dir: "test/etcd35", args: []string{"-count=1", "./..."}},
 	{name: "console", dir: "test/console", args: []string{"./..."}, prepare: withEtcd(etcd37)},
@@ -137,6 +137,8 @@ var (
 	etcd35 = buildEtcd("KEELSON_ETCD35_BIN", "test/etcd35", "./program", "bin/etcd35")
 	etcd36 = buildEtcd("KEELSON_ETCD36_BIN", "test/etcd36", ".", "bin/etcd36")
 	etcd37 = buildEtcd("KEELSON_ETCD_BIN", "test/compat", "./etcdref", "bin/etcdref")
+
+	etcdutl37 = buildEtcd("KEELSON_ETCDUTL_BIN", "test/compat", "./etcdutlref", "bin/etcdutlref")
 )
 
 // buildEtcd returns a release that is built from its Go module on first use, unless the variable

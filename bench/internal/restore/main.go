@@ -68,7 +68,7 @@ func (o *options) run(ctx context.Context, dir string) error {
 	steps := []*step{
 		{
 			name:  "etcd restore",
-			args:  []string{theirs, snapshot, target},
+			args:  []string{theirs, "snapshot", "restore", snapshot, "--data-dir", target},
 			check: []string{o.bin, "hashkv", filepath.Join(target, "member", "snap", "db")},
 		},
 		{
