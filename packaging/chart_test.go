@@ -358,3 +358,22 @@ func checkContains(t *testing.T, text string, want ...string) {
 		}
 	}
 }
+
+func TestChartNumericLabels(t *testing.T) {
+	t.Parallel()
+	r := render(t, release{}, `--set-json=podLabels={"build": 20260101, "version": 1.5}`)
+	for label, want := range map[string]string{"build": "20260101", "version": "1.5"} {
+		if got := r.get("StatefulSet/etcd", "spec", "template", "metadata", "labels", label); got != want {
+			t.Errorf("pod label %s = %#v, want %q", label, got, want)
+		}
+	}
+}
+
+func TestChartMonitorFollowsPortName(t *testing.T) {
+	t.Parallel()
+	r := render(t, release{}, "--set=metrics.serviceMonitor.enabled=true,service.metricsPortNameOverride=http-metrics")
+	want := r.text("Service/etcd-headless", "spec", "ports", 2, "name")
+	if got := r.text("ServiceMonitor/etcd", "spec", "endpoints", 0, "port"); got != want {
+		t.Errorf("the ServiceMonitor scrapes the port %q, want the Service's port %q", got, want)
+	}
+}

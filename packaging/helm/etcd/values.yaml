@@ -8,7 +8,7 @@ replicaCount: 3
 # Number of members: 1, 3, 5 or 7. The default is replicaCount. Set it only to shrink a cluster by half or more,
 # which takes two upgrades: first lower members, then replicaCount.
 members: ""
-# Until when pods with empty volumes may create an empty cluster: an RFC 3339 time at most 7 days ahead, "never" or
+# The deadline for pods with empty volumes to create a cluster: an RFC 3339 time at most 7 days ahead, "never" or
 # "always". The default is an hour after `helm install`, or "never" if volume claims exist. Upgrades keep that time.
 # You must set this value with Argo CD and `helm template`, where every rendering looks like a first install.
 bootstrapUntil: ""
@@ -179,7 +179,7 @@ metrics:
 ## Storage
 
 persistence:
-  # Without persistence, a member loses its data with its pod, and the cluster loses its data with all pods.
+  # Without persistence, deleting a pod deletes its member's data, and deleting all pods deletes the cluster.
   enabled: true
   # "-" selects volumes without a class.
   storageClass: ""
@@ -211,6 +211,7 @@ service:
     client: ""
   clientPortNameOverride: ""
   peerPortNameOverride: ""
+  metricsPortNameOverride: ""
   clusterIP: ""
   externalIPs: []
   externalTrafficPolicy: ""
@@ -273,7 +274,7 @@ serviceAccount:
   name: ""
   annotations: {}
 
-# Allows ten minutes to open or convert a large data directory. A member that waits for others passes this probe.
+# Allows ten minutes to open or convert a large data directory. A member that is waiting for others passes this probe.
 startupProbe: {enabled: true, periodSeconds: 2, timeoutSeconds: 10, failureThreshold: 300}
 livenessProbe: {enabled: true, periodSeconds: 10, timeoutSeconds: 15, failureThreshold: 8}
 readinessProbe: {enabled: true, periodSeconds: 5, timeoutSeconds: 10, failureThreshold: 3}

@@ -42,13 +42,13 @@
 {{- $merged := dict }}
 {{- range reverse (rest .) | compact }}
   {{- range $key, $value := include "etcd.render" (list (first $) .) | fromYaml }}
-    {{- $_ := set $merged $key (toString $value) }}
+    {{- $_ := set $merged $key (include "etcd.scalar" $value) }}
   {{- end }}
 {{- end }}
 {{- if $merged }}{{ toYaml $merged }}{{ end }}
 {{- end }}
 
-{{/* etcd.optional takes (list $ MAP KEY...), and returns those of the keys that are not empty, as YAML. */}}
+{{/* etcd.optional takes (list $ MAP KEY...), and returns the named entries that are not empty, as YAML. */}}
 {{- define "etcd.optional" -}}
 {{- $found := dict }}
 {{- range $key := slice . 2 }}
@@ -57,9 +57,10 @@
 {{- if $found }}{{ include "etcd.render" (list (first .) $found) }}{{ end }}
 {{- end }}
 
-{{/* etcd.scalar formats a value for a flag. Helm reads numbers as floats, and would print a million as 1e+06. */}}
+{{/* etcd.scalar formats a value as text. Helm reads numbers as floats, and would print a million as 1e+06. */}}
 {{- define "etcd.scalar" -}}
-{{- if kindIs "float64" . }}{{ int64 . }}{{ else if not (kindIs "invalid" .) }}{{ . }}{{ end }}
+{{- if and (kindIs "float64" .) (eq (floor .) .) }}{{ int64 . }}
+{{- else if not (kindIs "invalid" .) }}{{ . }}{{ end }}
 {{- end }}
 
 {{- define "etcd.selector" -}}

@@ -18,7 +18,7 @@ spec:
       {{- include "etcd.selector" $ | nindent 6 }}
   {{- /* Only the headless Service has this port, and it includes members that are not ready. */}}
   {{ ternary "podMetricsEndpoints" "endpoints" (eq $kind "PodMonitor") }}:
-  - port: metrics
+  - port: {{ and (eq $kind "ServiceMonitor") $.Values.service.metricsPortNameOverride | default "metrics" }}
     {{- include "etcd.optional" (list $ $monitor "interval" "scrapeTimeout" "metricRelabelings") | nindent 4 }}
     relabelings:
     - {action: replace, targetLabel: job, replacement: {{ quote $job }}}
