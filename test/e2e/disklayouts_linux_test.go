@@ -20,7 +20,7 @@ import (
 type diskLayout struct {
 	name    string
 	prepare string // command that runs once, after etcd was stopped
-	mount   string // command that runs before each start, in a new mount namespace, as at a boot
+	mount   string // command that runs before each startup, in a new mount namespace, as at boot
 	args    []string
 	raftLog string // final directory of the raft log, below $T
 	once    bool   // the mounted files are lost at the end of the process

@@ -24,7 +24,7 @@ import (
 var recordGateway = flag.String(
 	"record-gateway",
 	"",
-	"host:port of the client URL of an etcd to take the expected answers of the gateway from",
+	"host:port of the client URL of an etcd that provides the gateway's expected responses",
 )
 
 // identity returns flags that give every member the same IDs, which do not depend on its ports.

@@ -6,7 +6,7 @@
 //
 //	go run ./test/runner [-run REGEXP] SUITE...
 //
-// The suites are listed in suites.go, and "all" stands for those of "make test-all". A failure does
+// The suites are listed in suites.go, and "all" selects the ones that "make test-all" runs. A failure does
 // not stop the remaining suites. The exit code is 1 if anything failed.
 //
 // The runner exists because the tests are spread over several Go modules, which a single "go test"

@@ -69,7 +69,7 @@ func TestPlantedFaultsAreFound(t *testing.T) {
 		{readsWithoutRound, []string{"messages to one are lost", "isolation of one"}, []string{"stale: revision"}},
 		{leasesByTheWall, []string{"a wall clock jumps"}, []string{"keeps it until"}},
 		{watchesWithGaps, []string{"another leader"}, []string{"a gap, a repetition"}},
-		{everybodyIsRoot, []string{"clients without rights"}, []string{"answered although it had no rights"}},
+		{everybodyIsRoot, []string{"clients without rights"}, []string{"was served although it had no rights"}},
 	} {
 		t.Run(string(p.plant), func(t *testing.T) {
 			for seed := uint64(1); seed <= 20; seed++ {

@@ -315,7 +315,7 @@ func TestRecoverPowerCuts(t *testing.T) {
 						context.Background(),
 					); err == nil ||
 						!strings.Contains(err.Error(), "repeat `etcdutl recover apply`") {
-						t.Fatalf("a start without a member: %v", err)
+						t.Fatalf("starting without a member: %v", err)
 					}
 					b.disk = before
 				} else if _, err := disk.Stat(dirs.WAL); ownDisk && dirs.HasCheckpoint(disk) && err != nil {

@@ -294,7 +294,7 @@ func TestRenewalRejected(t *testing.T) {
 		"no quorum without it": func(s *scenario, kind string, old base.MemberID) {
 			other := s.c.leader().node
 			other.powerCut(memfs.CrashLose)
-			s.staysDown("no leader answers")
+			s.staysDown("no leader that runs Keelson")
 			s.revive(other)
 			s.revive(s.b)
 			s.isRenewed(kind, old)

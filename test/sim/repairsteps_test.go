@@ -44,7 +44,7 @@ func TestRepairStepsRejected(t *testing.T) {
 				t.Helper()
 				b, err := json.Marshal(map[string]any{"kind": kind, "member": m, "generation": c.Generation().ID})
 				must(t, err)
-				s.c.must(step+" to answer "+want, func() bool {
+				s.c.must(step+" to return "+want, func() bool {
 					w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, repair.Path+step, bytes.NewReader(b))
 					r.Header.Set("X-Etcd-Cluster-ID", c.ClusterID.String())
 					l.ServeHTTP(w, r)

@@ -148,7 +148,7 @@ func (h *history) denied(ops []consistency.Operation) {
 		for _, p := range h.without {
 			if op.Outcome == consistency.OK && op.Call >= p.from && op.Return <= p.to {
 				h.c.problem(
-					"client %d, call at %d: %s: answered although it had no rights from %d to %d",
+					"client %d, call at %d: %s: was served although it had no rights from %d to %d",
 					op.Client,
 					op.Call,
 					op.Kind,

@@ -71,8 +71,11 @@ func (o other) start(t testing.TB) (v *victim, machine *time.Duration) {
 			if err != nil {
 				err = fmt.Errorf("the other client has ended: %w: %s", err, said)
 				time.Sleep(otherPause)
-			} else if *machine = call.Machine; call.Err != "" {
-				err = errors.New(call.Err)
+			} else {
+				*machine = call.Machine
+				if call.Err != "" {
+					err = errors.New(call.Err)
+				}
 			}
 			v.record(call.Took, err)
 			select {

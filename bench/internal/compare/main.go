@@ -127,7 +127,7 @@ func (o *options) run(ctx context.Context, dir string) error {
 	)
 	fmt.Printf("Load average of the machine before: %s.\n", r.LoadBefore)
 	fmt.Printf(
-		"CPU is that of all members per operation; the client is the load generator, which runs on the same CPUs.\n",
+		"CPU is the members' total per operation; the client is the load generator, which runs on the same CPUs.\n",
 	)
 	for _, st := range stages(o) {
 		if err := o.stage(ctx, st, systems, r); err != nil {

@@ -121,7 +121,7 @@ func (a *clusterStatus) summaryHasReasons() bool {
 	})
 }
 
-// byPeers returns each distinct text once, after the peers that it applies to.
+// byPeers returns each distinct text once, prefixed with the peers that it applies to.
 func (a *clusterStatus) byPeers(textOf func(control.Peer) string) []string {
 	var texts []string
 	peers := map[string][]string{}

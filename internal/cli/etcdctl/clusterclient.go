@@ -72,7 +72,7 @@ func (all endpointFailures) has(kinds ...failureKind) bool {
 	return slices.ContainsFunc(all, func(f *endpointFailure) bool { return slices.Contains(kinds, f.kind) })
 }
 
-// first calls ask for one endpoint after the other, until it returns something other than an *endpointFailure.
+// first calls ask for each endpoint in turn, until it returns something other than an *endpointFailure.
 func (k *controlClient) first(ask func(endpoint string) error) error {
 	if len(k.cfg.Endpoints) == 0 {
 		return badArguments("--endpoints is empty")
@@ -242,7 +242,7 @@ func isKind(err error, kind control.ErrorKind) bool {
 	return ok && e.Kind == kind
 }
 
-// withExitCode gives an error of the client its exit code and, where that helps, a hint.
+// withExitCode adds an exit code to one of the client's errors and, where it helps, a hint.
 func (k *controlClient) withExitCode(err error) error {
 	all, _ := errors.AsType[endpointFailures](err)
 	switch {

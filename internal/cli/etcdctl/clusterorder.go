@@ -17,7 +17,7 @@ const (
 	// orderPatience is how long an order waits for the members to become ready for it, unless --command-timeout is
 	// set. It is also how long the endpoints may be silent while the order is carried out.
 	orderPatience = 2 * time.Minute
-	// orderPoll is the pause between two attempts, and between two looks at the progress.
+	// orderPoll is the pause between attempts, and between progress checks.
 	orderPoll = 500 * time.Millisecond
 	// orderStatusTimeout is how long one endpoint may take to return the status before the next one is asked.
 	orderStatusTimeout = 10 * time.Second
@@ -27,8 +27,8 @@ const (
 )
 
 const orderHelp = `The command waits up to two minutes, or --command-timeout, for the members to
-accept it. After that, Ctrl-C stops only the watching. The exit code is 0 once
-the new cluster is open, and 6 if a cluster exists already.`
+accept it. After that, Ctrl-C does not cancel it. The exit code is 0 once the
+new cluster is open, and 6 if a cluster already exists.`
 
 const seeStatus = `see "etcdctl cluster status"`
 
@@ -184,7 +184,8 @@ func (l *lostRequest) check(status *control.Status, now time.Time) error {
 		}
 		for _, id := range []string{p.Order, p.Cluster} {
 			if id != "" && !mentions(l.before, id) {
-				return fmt.Errorf("the members have begun cluster %s, but %w; %s", safetext.Escape(id), errMaybeOurs, seeStatus)
+				return fmt.Errorf("the members have started cluster %s, but %w; %s",
+					safetext.Escape(id), errMaybeOurs, seeStatus)
 			}
 		}
 	}
@@ -256,7 +257,7 @@ func (o *order) follow(ctx context.Context, cluster string) error {
 			return orderFailure(status, status.Peers[failed])
 		case !status.Open && (mentions(status, cluster) || !allRespond(status)):
 			pending = now
-			if status.Summary != o.before || now.Sub(start) >= statusLag { // it may still ask for this very command
+			if status.Summary != o.before || now.Sub(start) >= statusLag { // an old summary may ask for this command
 				o.say(status.Summary)
 			}
 		case now.Sub(pending) < statusLag: // the status may predate the order

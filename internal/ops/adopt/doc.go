@@ -26,7 +26,7 @@
 //
 // # Goroutines
 //
-// None, except those of an open raft log and revision log.
+// None, except the ones that an open raft log and revision log start.
 //
 // # Files
 //

@@ -247,7 +247,7 @@ func TestStates(t *testing.T) {
 	r = ring("plain,file:keys")
 	check(r, decrypting)
 	write(r)
-	check(r, decrypting) // a start still needs the outer key
+	check(r, decrypting) // startup still needs the outer key
 	must(t, r.Forget(func(uint32) bool { return false }))
 	check(r, off)
 	check(ring(""), off)

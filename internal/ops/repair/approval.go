@@ -50,7 +50,7 @@ const (
 	aliveInterval = 10 * time.Second
 )
 
-var errNoLeader = errors.New("no leader answers that runs Keelson with --self-repair")
+var errNoLeader = errors.New("no leader that runs Keelson with --self-repair is reachable")
 
 // agree asks the leader to approve the repair, checks the free space, and saves the job.
 func (m *Manager) agree(ctx context.Context, j *job, patience time.Duration) error {

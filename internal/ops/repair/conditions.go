@@ -75,7 +75,7 @@ func (v *view) check(req *request, id base.MemberID, running bool) error {
 	case healthy < membership.Quorum(voters):
 		return fmt.Errorf("only %d of %d voters are healthy without this one", healthy, voters)
 	case req.Committed > v.applied || req.LastTerm > v.term:
-		return errors.New("the damaged files are newer than those of the leader, so keep a copy of them")
+		return errors.New("the damaged files are newer than the leader's, so keep a copy of them")
 	case id != req.Member.ID && (!own.IsLearner || own.match > 0):
 		return fmt.Errorf("member %s has run before, with other files", id)
 	case req.Kind != scrub.Identity && !running && own.match > req.Last:

@@ -171,7 +171,7 @@ func (l *Log) Write(kind wire.Kind, body []byte, at Steps) {
 	t := trace{start: at.Arrived, steps: []step{
 		{"process raft request", at.Agreed},
 		{"apply the request", at.Executed},
-		{"publish the revision and answer", at.Ended},
+		{"publish the revision and respond", at.Ended},
 	}}
 	switch kind {
 	case wire.KindPut:

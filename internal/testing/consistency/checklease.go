@@ -21,7 +21,7 @@ func checkLeases(r *Record) []string {
 	bad := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	for lease, gone := range endsOfLeases(r) {
 		if by, until := promisedUntil(byLease[lease], gone.seen); until > gone.seen {
-			bad("lease %x: %s is gone in revision %d, seen at %s, but the %s answered at %s keeps it until %s", lease,
+			bad("lease %x: %s is gone in revision %d, seen at %s, but the %s acknowledged at %s keeps it until %s", lease,
 				gone.key, gone.revision, at(gone.seen), by.Kind, at(by.Return), at(until))
 		}
 	}
@@ -32,7 +32,7 @@ func checkLeases(r *Record) []string {
 			switch {
 			case until <= op.Return:
 			case op.Kind == KeepAlive && op.Outcome == Rejected:
-				bad("lease %x: keepalive refused at %s, but the %s answered at %s keeps it until %s", lease,
+				bad("lease %x: keepalive refused at %s, but the %s acknowledged at %s keeps it until %s", lease,
 					at(op.Return), by.Kind, at(by.Return), at(until))
 			case op.Kind == TimeToLive && op.Outcome == OK && op.TTL < secondsLeft:
 				bad("lease %x: %d s are left at %s, but the %s that returned at %s keeps it until %s", lease,

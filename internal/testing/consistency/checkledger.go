@@ -77,7 +77,7 @@ func (l *ledger) checkResponse(op *Operation) {
 		held = held && modOf(l.at(c.Key, before)) == c.Mod
 	}
 	if len(op.If) > 0 && held != op.Succeeded {
-		l.problem(op, "conditions %+v at revision %d: answered %v", op.If, before, op.Succeeded)
+		l.problem(op, "conditions %+v at revision %d: returned %v", op.If, before, op.Succeeded)
 	}
 	l.effects(op, op.Revision, before, op.Taken(), op.Results)
 }
@@ -91,7 +91,7 @@ func (l *ledger) effects(op *Operation, rev, before int64, steps []Step, results
 		if results != nil && !equalPair(results[i].KV, old) {
 			l.problem(
 				op,
-				"step %d on %s answered %s, at revision %d it was %s",
+				"step %d on %s returned %s, at revision %d it was %s",
 				i,
 				s.Key,
 				show(results[i].KV),

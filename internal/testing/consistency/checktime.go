@@ -42,16 +42,16 @@ func (l *ledger) realTime(ops []Operation) {
 			if op.Life != 0 && op.Revision < newestOf[at] {
 				l.problem(
 					op,
-					"serializable read at revision %d, but member %d had answered with %d before",
+					"serializable read at revision %d, but member %d had returned %d before",
 					op.Revision,
 					op.Member,
 					newestOf[at],
 				)
 			}
 		case op.Revision < newest:
-			l.problem(op, "stale: revision %d, but %d had been answered before the call", op.Revision, newest)
+			l.problem(op, "stale: revision %d, but %d had been returned before the call", op.Revision, newest)
 		case op.Revision == newest && l.claimed[op.Revision] == op:
-			l.problem(op, "wrote revision %d, which had been answered before the call", op.Revision)
+			l.problem(op, "wrote revision %d, which had been returned before the call", op.Revision)
 		}
 	}
 }

@@ -100,17 +100,17 @@ var violations = []struct {
 	want   []string
 }{
 	{"stale read", func(r *Record) { r.Operations[2].Revision, r.Operations[2].Results[0].KV = 2, &r.Final[0].Pair },
-		[]string{"stale: revision 2, but 3 had been answered", "not linearizable"}},
+		[]string{"stale: revision 2, but 3 had been returned", "not linearizable"}},
 	{"stale read with a fresh header", func(r *Record) { r.Operations[2].Results[0].KV = &r.Final[0].Pair },
 		[]string{"at revision 3 it was", "not linearizable"}},
 	{
 		"stale serializable read without a restart",
 		func(r *Record) { r.Operations[6].Revision, r.Operations[6].Results[0].KV = 2, &r.Final[0].Pair },
-		[]string{"member 0 had answered with 5 before"},
+		[]string{"member 0 had returned 5 before"},
 	},
 	{"serializable read of a value that was never written", func(r *Record) {
 		r.Operations[6].Results[0].KV = &Pair{Value: "x", Create: 2, Mod: 4, Version: 3}
-	}, []string{"answered {Value:x"}},
+	}, []string{"returned {Value:x"}},
 	{"lost write", func(r *Record) { r.Operations[1].Then[0].Value = "lost" },
 		[]string{"revision 3 should be", "not linearizable"}},
 	{"lost write of another revision", func(r *Record) { r.Operations[1].Revision = 9 },
