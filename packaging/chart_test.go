@@ -339,8 +339,8 @@ func TestChartRejects(t *testing.T) {
 		"backup.url=file:///tmp,auth.client.enableAuthentication=true,auth.rbac.users.a.roles={b}": {
 			"backup.existingClaim", "auth.client.secureTransport", "auth.rbac.create=true", "role b",
 		},
-		"auth.peer.secureTransport=true,auth.peer.existingSecret=p,backup.keySecret=k": {
-			"auth.peer.allowedCN", "no backups",
+		"auth.peer.secureTransport=true,auth.peer.existingSecret=p,backup.keySecret=k,recoverMaxAge=0": {
+			"auth.peer.allowedCN", "no backups", "recoverMaxAge must be positive",
 		},
 		"bootstrapUntil=tomorrow,backup.ulr=s3://b": {"bootstrapUntil", "ulr"},
 	} {

@@ -146,6 +146,9 @@
   recoverAfter is {{ . }}, but must be at least 3m, or 0 to disable automatic recovery.
   {{- end }}
 {{- end }}
+{{- if regexMatch "^([0.]+[a-z]*)+$" (include "etcd.scalar" .Values.recoverMaxAge) }}
+  recoverMaxAge must be positive. To recover from old backups too, set a long duration such as 8760h.
+{{- end }}
 {{- if and .Values.encryption.strict (not .Values.encryption.existingSecret) }}
   encryption.strict needs encryption.existingSecret.
 {{- end }}
