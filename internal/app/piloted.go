@@ -149,6 +149,8 @@ func (p *piloted) Dial(id base.MemberID, urls []string) {
 	}
 }
 
+func (p *piloted) Reclaim(ctx context.Context) error { return p.m.Server.Cluster.Republish(ctx) }
+
 func (p *piloted) Progress(ctx context.Context) (replica.Progress, bool) {
 	s := p.m.Server
 	ctx, cancel := s.Life().WithTimeout(ctx, p.m.cfg.Raft.RequestTimeout())

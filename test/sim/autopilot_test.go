@@ -636,13 +636,20 @@ func TestAutopilotMemberWithData(t *testing.T) {
 		{"its ID at two addresses", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
 			f.create()
 			f.stopWriting()
+			id := m[1].member().ID()
 			m[2].mount(m[1].copyVolume())
 			f.powerOn(m[2])
+			// The reason does not last if the copy finds its log too short, because it then joins as a new member.
+			f.await("a peer names the copy", func() bool {
+				return strings.Contains(strings.Join(f.reasons(), "\n"), "a data directory was copied")
+			})
 			f.wait(decisionTime)
-			if reasons := strings.Join(f.reasons(), "\n"); !strings.Contains(reasons, "a data directory was copied") {
-				f.t.Errorf("the peers give the reasons %q, want one to name the copy", reasons)
-			}
 			f.awaitVoters(m[0], 3)
+			f.replaceDisks(m[2])
+			f.await("the original has its name back", func() bool {
+				original, _ := m[0].member().Server.Machine().Members.Get(id)
+				return original.Name == m[1].name
+			})
 		}},
 	})
 }

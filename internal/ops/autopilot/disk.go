@@ -47,8 +47,6 @@ type record struct {
 	// Aside is the name under which the files are being set aside. It is stored before the first file moves, and
 	// cleared after the last.
 	Aside string `json:"aside,omitempty"`
-	// SupersededIn is set if the files were set aside because this generation continued without them.
-	SupersededIn base.GenerationID `json:"superseded_in,omitzero"`
 }
 
 // disk is the data directory of a member that is not running. Every change is made in steps that the resume method
@@ -281,7 +279,10 @@ func (d disk) checkDamageLimit(now time.Time) error {
 }
 
 // setAside empties the directories, and returns where the files are now. It returns "" if they held nothing.
-func (d disk) setAside(why departure, generation base.GenerationID, now time.Time) (string, error) {
+//
+// Only an operator deletes these copies. A cluster that has gone on without a member usually has all of that member's
+// writes, but not if most of its disks were rolled back, and nothing here can tell the two cases apart.
+func (d disk) setAside(why departure, now time.Time) (string, error) {
 	if err := d.makeDir(d.dirs.Member); err != nil { // Only the raft log may be left.
 		return "", err
 	}
@@ -306,14 +307,11 @@ func (d disk) setAside(why departure, generation base.GenerationID, now time.Tim
 		return "", err
 	}
 	first := prefix + now.UTC().Format(stampLayout)
-	rec.Aside, rec.SupersededIn = first, 0
+	rec.Aside = first
 	for n := 2; slices.Contains(names, rec.Aside); n++ { // The clock may have been set back.
 		rec.Aside = fmt.Sprintf("%s-%d", first, n)
 	}
 	blank := !why.damaged && d.isBlank()
-	if why.superseded && !blank {
-		rec.SupersededIn = generation
-	}
 	if err := d.save(d.dirs.Member, rec); err != nil {
 		return "", err
 	}
@@ -323,7 +321,7 @@ func (d disk) setAside(why departure, generation base.GenerationID, now time.Tim
 	if blank {
 		return "", d.removeAside(rec.Aside)
 	}
-	return path.Join(d.dirs.Data, rec.Aside), d.removeOlderCopies(rec)
+	return path.Join(d.dirs.Data, rec.Aside), nil
 }
 
 // moveAside moves the member's directory last, because it holds the record that says to go on after a crash.
@@ -359,24 +357,6 @@ func (d disk) moveRaftLog(from, to string) error {
 		}
 	}
 	return errors.Join(d.fs.SyncDir(to), d.fs.SyncDir(from))
-}
-
-// removeOlderCopies deletes the earlier directories that the same generation has superseded, so that a member that is
-// removed again and again does not fill its disk. No other data is ever deleted.
-func (d disk) removeOlderCopies(newest record) error {
-	if newest.SupersededIn == 0 {
-		return nil
-	}
-	for _, dir := range d.kept() {
-		rec, err := d.read(dir)
-		if err != nil || path.Base(dir) == newest.Aside || rec.SupersededIn != newest.SupersededIn {
-			continue
-		}
-		if err := d.removeAside(path.Base(dir)); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func (d disk) removeAside(name string) error {
@@ -462,6 +442,6 @@ func (d disk) clear(now time.Time) error {
 	case empty:
 		return errors.Join(d.fs.RemoveAll(d.dirs.Member), d.fs.SyncDir(d.dirs.Data))
 	}
-	_, err = d.setAside(departure{}, 0, now)
+	_, err = d.setAside(departure{}, now)
 	return err
 }

@@ -198,7 +198,7 @@ func TestSetAsideSurvivesPowerCuts(t *testing.T) {
 		writeMember(t, d, "old")
 		must(t, d.save(d.dirs.Member, rec))
 		setAside := func() error {
-			_, err := d.setAside(departure{superseded: true}, 5, epoch)
+			_, err := d.setAside(departure{}, epoch)
 			return err
 		}
 		checkPowerCuts(t, mem, d.dirs, setAside, func(cuts string, d disk) {
@@ -250,7 +250,7 @@ func TestMovingFilesBack(t *testing.T) {
 				rec := record{Closed: true, Former: 7}
 				writeMember(t, d, "old")
 				must(t, d.save(d.dirs.Member, rec))
-				kept, err := d.setAside(departure{superseded: true}, 5, epoch)
+				kept, err := d.setAside(departure{}, epoch)
 				must(t, err)
 				writeMember(t, d, "new")
 
@@ -319,36 +319,34 @@ func TestErrorsNeverCountAsEmpty(t *testing.T) {
 	}
 }
 
-// TestWhichCopiesAreKept sets files aside twice, and checks what becomes of the first copy.
-func TestWhichCopiesAreKept(t *testing.T) {
-	removed := departure{superseded: true}
-	for _, c := range []struct {
-		name          string
-		first, second departure
-		generations   [2]base.GenerationID
-		want          string
-	}{
-		{"removed twice from one generation", removed, removed, [2]base.GenerationID{5, 5}, "gone"},
-		{"removed from two generations", removed, removed, [2]base.GenerationID{5, 6}, "aside"},
-		{"unknown generations", removed, removed, [2]base.GenerationID{}, "aside"},
-		{"a predecessor", departure{}, removed, [2]base.GenerationID{5, 5}, "aside"},
-		{"two predecessors", departure{}, departure{}, [2]base.GenerationID{5, 5}, "aside"},
-		{"damaged", departure{damaged: true}, removed, [2]base.GenerationID{5, 5}, "aside"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			forEachLayout(t, func(t *testing.T, _ *memfs.Mem, d disk) {
-				for i, why := range []departure{c.first, c.second} {
-					writeMember(t, d, fmt.Sprint("copy ", i))
-					// An operator has moved these files back, so their record is out of date.
-					must(t, d.save(d.dirs.Member, record{SupersededIn: 5}))
-					_, err := d.setAside(why, c.generations[i], epoch) // The clock stands still.
-					must(t, err)
-				}
-				if first, second := whereIs(t, d, "copy 0"), whereIs(t, d, "copy 1"); first != c.want || second != "aside" {
-					t.Errorf("the copies are %s and %s, want %s and aside", first, second, c.want)
-				}
-			})
-		})
+func TestEveryCopyIsKept(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, _ *memfs.Mem, d disk) {
+		departures := []departure{{}, {}, {damaged: true}, {}}
+		for i, why := range departures {
+			writeMember(t, d, fmt.Sprint("copy ", i))
+			_, err := d.setAside(why, epoch) // The clock stands still.
+			must(t, err)
+		}
+		for i := range departures {
+			if where := whereIs(t, d, fmt.Sprint("copy ", i)); where != "aside" {
+				t.Errorf("copy %d is %s, want it aside", i, where)
+			}
+		}
+	})
+}
+
+// TestRaftLogOfAnotherMember covers a separate raft log whose disk returns after the member has rejoined without it.
+func TestRaftLogOfAnotherMember(t *testing.T) {
+	d := disk{memfs.NewMem(), datadir.Of("/data", "/wal")}
+	must(t, d.makeDir(d.dirs.Checkpoints))
+	writeBlankLog(t, d)
+	inLog := d.identity().Member
+	for recorded, wantErr := range map[base.MemberID]bool{0: false, inLog: false, inLog + 1: true} {
+		must(t, d.save(d.dirs.Member, record{Member: recorded}))
+		if err := d.checkSameMember(); (err != nil) != wantErr {
+			t.Errorf("with member %s in the record and %s in the raft log, checkSameMember = %v, want an error: %v",
+				recorded, inLog, err, wantErr)
+		}
 	}
 }
 
@@ -361,7 +359,7 @@ func TestOnlyBlankFilesAreDeleted(t *testing.T) {
 			if extra != "" {
 				writeFile(t, d, path.Join(d.dirs.Checkpoints, extra), "data")
 			}
-			_, err := d.setAside(departure{}, 0, epoch)
+			_, err := d.setAside(departure{}, epoch)
 			must(t, err)
 			if kept, want := len(d.kept()) > 0, extra != ""; kept != want {
 				t.Errorf("with a blank raft log and the file %q, the files were kept: %v, want %v", extra, kept, want)
@@ -406,7 +404,7 @@ func TestSetAsideRespectsTheLock(t *testing.T) {
 		lock, err := mem.Lock(path.Join(d.dirs.Member, lockName))
 		must(t, err)
 		defer lock.Close()
-		_, err = d.setAside(departure{}, 0, epoch)
+		_, err = d.setAside(departure{}, epoch)
 		if where := whereIs(t, d, "old"); err == nil || where != "in place" {
 			t.Errorf("setAside of locked files returned %v and left them %s; want an error, and them in place", err, where)
 		}
@@ -420,7 +418,7 @@ func TestDamageLimit(t *testing.T) {
 				t.Errorf("after %d replacements, checkDamageLimit = %v, want nil", i, err)
 			}
 			writeMember(t, d, "damaged")
-			_, err := d.setAside(departure{damaged: true}, 0, epoch)
+			_, err := d.setAside(departure{damaged: true}, epoch)
 			must(t, err)
 		}
 		if d.checkDamageLimit(epoch.Add(23*time.Hour)) == nil || d.checkDamageLimit(epoch.Add(25*time.Hour)) != nil {

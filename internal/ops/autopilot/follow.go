@@ -77,8 +77,6 @@ func (s *survey) seatsWithoutVoter() []string {
 // departure is a reason for a peer to give up its files and join as a new member.
 type departure struct {
 	why string
-	// superseded means that a cluster with a leader continues the same history, so the files hold nothing of their own.
-	superseded bool
 	// damaged means that the files cannot be read, so nobody knows what they hold.
 	damaged bool
 }
@@ -94,9 +92,9 @@ func (s *survey) reasonToLeave(halt *Halt) *departure {
 	ownLive := s.fellows((*status).hasLeader)
 	switch {
 	case slices.ContainsFunc(ownLive, func(st *status) bool { return st.AskerRemoved }):
-		return &departure{why: "this member was removed from its cluster", superseded: true}
+		return &departure{why: "this member was removed from its cluster"}
 	case len(ownLive) > 0 && halt.is(LostLog):
-		return &departure{why: "this member's raft log lacks entries that it had acknowledged", superseded: true}
+		return &departure{why: "this member's raft log lacks entries that it had acknowledged"}
 	case len(ownLive) > 0 && halt.is(lostDisk):
 		return &departure{why: "this member has lost one of its two directories"}
 	case len(ownLive) > 0 && halt.is(DamagedLog):

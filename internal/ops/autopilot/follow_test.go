@@ -93,11 +93,11 @@ func TestReasonToLeave(t *testing.T) {
 		want          string
 	}{
 		{"no leader", "dee", nil, nil, "stays"},
-		{"removed", "dLf", on("b", askerRemoved), nil, "superseded: this member was removed"},
+		{"removed", "dLf", on("b", askerRemoved), nil, "kept: this member was removed"},
 		{"removed and not listed", "dLf", all(on("b", askerRemoved), on("a", lost)), nil, "stays"},
 		{"removed from a cluster without a leader", "ddd", on("b", askerRemoved), nil, "stays"},
 		{"removed from another cluster", "ddX", on("c", askerRemoved), nil, "stays"},
-		{"a lost log", "dLf", nil, &Halt{Kind: LostLog}, "superseded: this member's raft log lacks"},
+		{"a lost log", "dLf", nil, &Halt{Kind: LostLog}, "kept: this member's raft log lacks"},
 		{"a lost log and no leader", "ddd", nil, &Halt{Kind: LostLog}, "stays"},
 		{"a damaged log", "dLf", nil, &Halt{Kind: DamagedLog}, "damaged: this member's raft log is damaged"},
 		{"a damaged log and no leader", "ddd", nil, &Halt{Kind: DamagedLog}, "stays"},
@@ -125,8 +125,6 @@ func TestReasonToLeave(t *testing.T) {
 		got := "stays"
 		switch why := edited(c.picture, c.edit).reasonToLeave(c.halt); {
 		case why == nil:
-		case why.superseded:
-			got = "superseded: " + why.why
 		case why.damaged:
 			got = "damaged: " + why.why
 		default:

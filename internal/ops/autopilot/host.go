@@ -94,6 +94,8 @@ type Member interface {
 	// Apply makes a change, provided that this member leads in the given term and the membership is still the given
 	// one. It returns when the change is applied or the term is over.
 	Apply(ctx context.Context, term base.Term, members []membership.Member, c Change) error
+	// Reclaim publishes the member's name and client URLs again if the membership has others under its ID.
+	Reclaim(context.Context) error
 	// Ended delivers the reason why the member must be stopped: a *Halt, repair.ErrRestart or a fatal error.
 	Ended() <-chan error
 	Stop()

@@ -25,6 +25,7 @@ type fakeMember struct {
 func (m *fakeMember) Info() Info                      { return m.info }
 func (m *fakeMember) IsRemoved(id base.MemberID) bool { return id == 0xdead }
 func (m *fakeMember) IsRoot(c Credentials) bool       { return c.Password == "stored" }
+func (m *fakeMember) Reclaim(context.Context) error   { return nil }
 func (m *fakeMember) Dial(base.MemberID, []string)    {}
 func (m *fakeMember) Ended() <-chan error             { return nil }
 func (m *fakeMember) Stop()                           { m.stopped = true }

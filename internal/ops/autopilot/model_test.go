@@ -683,7 +683,9 @@ func (p *process) Apply(_ context.Context, term base.Term, members []membership.
 	return nil
 }
 
-func (p *process) IsRoot(Credentials) bool      { return false }
+func (p *process) IsRoot(Credentials) bool       { return false }
+func (p *process) Reclaim(context.Context) error { return nil }
+
 func (p *process) Dial(base.MemberID, []string) {}
 func (p *process) Ended() <-chan error          { return nil }
 func (p *process) Stop()                        { p.node.process = nil }

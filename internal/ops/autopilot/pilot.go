@@ -338,7 +338,7 @@ func (p *Pilot) loadRecord() error {
 		return err
 	}
 	p.saved = rec
-	rec.Aside, rec.SupersededIn = "", 0 // They are left over if an operator has moved the files back.
+	rec.Aside = "" // It is left over if an operator has moved the files back.
 	p.useRecord(rec)
 	if rec.Replaced != "" {
 		p.useHalt(&Halt{Kind: replaced, Err: errors.New(rec.Replaced)})

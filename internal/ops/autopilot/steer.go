@@ -159,7 +159,7 @@ func (p *Pilot) leaveIfDue(s *survey) bool {
 		}
 	}
 	p.stopMember()
-	kept, err := p.disk.setAside(*why, s.self.Lineage.ID, now)
+	kept, err := p.disk.setAside(*why, now)
 	if err != nil {
 		p.cfg.Logger.Error("autopilot: cannot set the member's files aside", zap.String("reason", why.why), zap.Error(err))
 		p.halt = &Halt{Kind: p.halt.kindOr(Unusable), Err: fmt.Errorf("%s, but its files cannot be moved: %w", why.why, err)}
@@ -245,6 +245,12 @@ func (p *Pilot) steerMember(ctx context.Context, s *survey) {
 	}
 	p.publish(func(st *status) { st.Tolerance, st.Report, st.Backups = tolerance, nil, p.backups.unknown() })
 	note = cmp.Or(note, s.stranger())
+	// A copy of this data directory publishes its own name and client URLs when it starts, and they outlast the copy.
+	if s.self.Ready && len(s.statuses(s.isTwin)) == 0 && p.timers.held("no twin") >= settleTime {
+		if err := p.member.Reclaim(ctx); err != nil {
+			note = cmp.Or(note, "this member cannot publish its name and client URLs: "+err.Error())
+		}
+	}
 	p.hurry = p.hurry || s.self.Closed && p.timers.held("closed") < retryPause
 	switch {
 	case !s.self.isVoter(s.self.Member):

@@ -58,6 +58,19 @@ func (m *Manager) Publish() bool {
 	}
 }
 
+// Republish writes this member's name and client URLs to the raft log again, unless the member list has them.
+func (m *Manager) Republish(ctx context.Context) error {
+	if m.isPublished() {
+		return nil
+	}
+	return m.cfg.ProposeAttributes(ctx, m.Attributes())
+}
+
+func (m *Manager) isPublished() bool {
+	own, ok := m.cfg.Members.Get(m.cfg.ID)
+	return ok && own.Name == membership.ValidName(m.cfg.Name) && slices.Equal(own.ClientURLs, m.cfg.ClientURLs)
+}
+
 // publish proposes the request. If this member installs a snapshot in the meantime, the entry may be part of
 // the snapshot and never be applied here, so publish then checks the member list instead.
 func (m *Manager) publish(req *membershippb.ClusterMemberAttrSetRequest) error {
@@ -71,8 +84,7 @@ func (m *Manager) publish(req *membershippb.ClusterMemberAttrSetRequest) error {
 		}
 	}()
 	err := m.cfg.ProposeAttributes(ctx, req)
-	if own, ok := m.cfg.Members.Get(m.cfg.ID); err != nil && ctx.Err() != nil && !m.cfg.Life.Stopping() && ok &&
-		own.Name == membership.ValidName(m.cfg.Name) && slices.Equal(own.ClientURLs, m.cfg.ClientURLs) {
+	if err != nil && ctx.Err() != nil && !m.cfg.Life.Stopping() && m.isPublished() {
 		return nil
 	}
 	return err
