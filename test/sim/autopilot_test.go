@@ -514,7 +514,9 @@ func TestAutopilotMemberWithData(t *testing.T) {
 			for range 2 {
 				f.remove(m[2], m[0])
 				f.healsWithoutLoss()
-				f.hasSetAside(m[2], datadir.AsidePrefix)
+			}
+			if kept := m[2].self().Kept; len(kept) != 2 {
+				f.t.Errorf("%s keeps %v, want both earlier directories", m[2].name, kept)
 			}
 		}},
 		{"removed and not listed", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
