@@ -91,12 +91,13 @@ func (p *piloted) Info() autopilot.Info {
 	if p.m.replica.LeaderIsSilent() {
 		leader = 0 // Otherwise a learner would make a cluster that has lost its voters look alive.
 	}
+	lastTerm, lastIndex := r.wal.Last()
 	return autopilot.Info{
 		Identity: autopilot.Identity{
 			Member: r.memberID, Cluster: r.clusterID, Lineage: r.machine.Generation.Lineage(),
 			FirstRevision: r.firstRevision, Origin: r.origin.Digest, Former: p.former,
 		},
-		Applied: s.Applied(), Members: r.machine.Members.All(), Leader: leader,
+		Applied: s.Applied(), Members: r.machine.Members.All(), Leader: leader, LastTerm: lastTerm, LastIndex: lastIndex,
 		Ready: isClosed(s.Ready()), Admits: !p.m.awaitsAdmission() && p.m.Closed.Check(nil) == nil,
 		Auth: r.machine.Auth.View().Enabled(), Revision: r.machine.KV.PublishedRevision(),
 		Problem: p.problem(), BackedUp: p.m.Backups.HasSeenBackups(),

@@ -553,6 +553,10 @@ func TestAutopilotMemberWithData(t *testing.T) {
 				f.checkpoint(m[2])
 				f.removeDir(m[2], dir)
 				f.powerOn(m[2])
+				if dir == mountedWAL { // A short raft log is enough to start from.
+					f.waits(decisionTime, m[2], "mount the right one and restart the member")
+				}
+				f.settle()
 				f.healsWithoutLoss()
 			}
 		}},
@@ -635,6 +639,21 @@ func TestAutopilotMemberWithData(t *testing.T) {
 			f.waits(decisionTime, m[1], "Where the data is not wanted")
 			f.rejects(m[1].recoverCluster, "Where the data is not wanted")
 		}},
+		{"an older copy is listed in its place", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
+			f.create()
+			stale := f.addMachine()
+			stale.mount(m[2].copyVolume())
+			f.powerOff(m[1])
+			f.await("a write that only m0 and m2 have", func() bool { return m[2].write("newest") })
+			f.powerOff(m[0])
+			f.relist([]*machine{m[0], m[1], stale})
+			f.tell(f.all()...)
+			f.powerOn(stale)
+			f.waits(decisionTime, stale, "a data directory was copied")
+			f.powerOn(m[1], m[0])
+			f.settle()
+			f.healsWithoutLoss()
+		}},
 		{"its ID at two addresses", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
 			f.create()
 			f.stopWriting()
@@ -709,10 +728,8 @@ func TestAutopilotWithoutLeader(t *testing.T) {
 			f.removeDir(m[2], mountedWAL)
 			f.wipe(m[1])
 			f.calm()
-			f.waits(tooLong, m[0], "has files that are missing or damaged")
-			f.accepts(m[0].recoverCluster)
-			f.healsWithoutLoss()
-			f.beganWith(base.ReasonRecover)
+			f.waits(tooLong, m[0], "may hold the latest writes")
+			f.rejects(m[0].recoverCluster, "use etcdutl recover")
 		}},
 		{"more voters than peers", automatic, func(f *fleet, m []*machine) {
 			f.create()

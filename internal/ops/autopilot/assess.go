@@ -70,6 +70,9 @@ func (s *survey) survivors() ([]*status, *control.Error) {
 		}
 	}
 	for i, st := range holders {
+		if st.Unpaired {
+			return nil, rejected("%s has files that it cannot use: %s", st.title(), st.Reason)
+		}
 		if st.Cluster == 0 {
 			return nil, notYet("%s has files that it cannot use: %s", st.title(), st.Reason)
 		}
@@ -96,10 +99,16 @@ func (s *survey) survivors() ([]*status, *control.Error) {
 	return holders, nil
 }
 
-// isLost reports whether a peer has nothing to contribute to a recovery, because it is empty or another peer has the
-// data of the cluster that replaced its own.
+// isLost reports whether a peer has nothing to contribute to a recovery, because it is empty, or another peer has the
+// data of the cluster that replaced its own, or a newer copy of its data.
 func (s *survey) isLost(st *status) bool {
 	succeeds := func(r response) bool { return r.status != nil && !r.status.Closed && r.status.succeeds(&st.Identity) }
+	isNewerCopy := func(r response) bool {
+		return r.status != nil && r.status.Running && sameMember(r.status, st) && s.outranks(r.status, st)
+	}
+	if !st.Running && st.LastIndex > 0 && slices.ContainsFunc(s.listed(), isNewerCopy) {
+		return true
+	}
 	return st.Empty || st.Replaced && slices.ContainsFunc(s.listed(), succeeds)
 }
 
@@ -191,7 +200,8 @@ func planRecovery(survivors []*status, backups *backupView, now time.Time) (*los
 				"to do without that data, move its data directory away", st.title(), st.Unreadable)
 		}
 		if st.Report == nil || st.Report.Member != st.Member.String() {
-			return nil, notYet("the cluster has lost its quorum, and %s is examining its data", st.title())
+			return nil, notYet("the cluster has lost its quorum, and %s is examining its data; if that takes long, "+
+				"see etcdctl cluster status", st.title())
 		}
 		report := *st.Report
 		if st.Replaced && report.Data == lostquorum.Whole {
@@ -351,7 +361,7 @@ func (o *outlook) recoverAutomatically(found string) (*order, string) {
 
 // isUnusable reports whether a survivor may have writes that its report does not show.
 func isUnusable(st *status) bool {
-	return st.Report != nil && (st.HalfLost || st.Report.Data != lostquorum.Whole)
+	return st.Report != nil && st.Report.Data != lostquorum.Whole
 }
 
 func isReplaced(st *status) bool { return st.Replaced }

@@ -132,7 +132,7 @@ func TestAutomatic(t *testing.T) {
 		{"a stopped majority", "dde", asIs, "the data of a majority is intact"},
 		{"damaged files", "dde", report('b', func(r *lostquorum.Report) { r.Data = lostquorum.Damaged }), "later writes"},
 		{"rebuilt data", "dee", report('a', func(r *lostquorum.Report) { r.Data = lostquorum.Rebuilt }), "later writes"},
-		{"a missing raft log", "dee", func(o *outlook) { o.peer('a').HalfLost = true }, "may hold later writes"},
+
 		{"only another peer sees backups", "eee", func(o *outlook) { o.peer('c').Backups = "1" }, "c (c:2380) sees backups"},
 		{"another peer sees later backups", "eee", func(o *outlook) {
 			quiet(o)

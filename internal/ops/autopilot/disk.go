@@ -91,13 +91,6 @@ func (d disk) isEmpty() (bool, error) {
 	return !hasLog && err == nil, err
 }
 
-// isHalfEmpty reports whether the raft log has its own directory, and only one of the two directories holds data.
-func (d disk) isHalfEmpty() bool {
-	hasState, stateErr := d.hasState()
-	hasLog, logErr := d.contains(d.dirs.WAL, isRaftLogFile)
-	return !d.dirs.WALInside() && stateErr == nil && logErr == nil && hasState != hasLog
-}
-
 // contains reports whether a directory has an entry that matches.
 func (d disk) contains(dir string, match func(name string) bool) (bool, error) {
 	names, err := d.list(dir)
@@ -161,16 +154,29 @@ func (d disk) identity() Identity {
 	return id
 }
 
+// checkPair returns an error if the raft log has its own directory, and that is why a member has failed to start.
+func (d disk) checkPair() error {
+	hasState, stateErr := d.hasState()
+	hasLog, logErr := d.contains(d.dirs.WAL, isRaftLogFile)
+	switch {
+	case d.dirs.WALInside() || stateErr != nil || logErr != nil:
+		return nil
+	case hasState && !hasLog:
+		return fmt.Errorf("%s holds data, but %s holds no raft log", d.dirs.Member, d.dirs.WAL)
+	case hasLog && !hasState:
+		return fmt.Errorf("%s holds a raft log, but %s holds no data", d.dirs.WAL, d.dirs.Member)
+	}
+	return d.checkSameMember()
+}
+
 // checkSameMember returns an error if a separate raft log belongs to another member than the data directory does. That
-// happens if the member has rejoined while the log's disk was not mounted. A recovery would take the log for the
-// member's, and could rebuild the state from that alone.
+// happens if one of two old volumes returns after the peer has joined anew.
 func (d disk) checkSameMember() error {
 	rec, err := d.read(d.dirs.Member)
 	if err != nil || d.dirs.WALInside() || !differ(rec.Member, d.identity().Member) {
 		return nil
 	}
-	return fmt.Errorf("the raft log in %s belongs to an earlier member; bring back the right one, "+
-		"or move only the files in that directory away and restart the member", d.dirs.WAL)
+	return fmt.Errorf("%s and the raft log in %s belong to different members", d.dirs.Member, d.dirs.WAL)
 }
 
 func (d disk) mark() wal.Mark {

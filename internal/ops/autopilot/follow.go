@@ -95,8 +95,6 @@ func (s *survey) reasonToLeave(halt *Halt) *departure {
 		return &departure{why: "this member was removed from its cluster"}
 	case len(ownLive) > 0 && halt.is(LostLog):
 		return &departure{why: "this member's raft log lacks entries that it had acknowledged"}
-	case len(ownLive) > 0 && halt.is(lostDisk):
-		return &departure{why: "this member has lost one of its two directories"}
 	case len(ownLive) > 0 && halt.is(DamagedLog):
 		return &departure{why: "this member's raft log is damaged", damaged: true}
 	}
@@ -138,9 +136,9 @@ func (s *survey) reasonToStop() *Halt {
 		case r.seated() && other.hasReplaced(s.self, own):
 			return &Halt{Kind: replaced, Err: fmt.Errorf("%s has shown that %s replaced this member's cluster",
 				other.title(), other.history())}
-		case s.isTwin(other) && s.outranks(other, s.self, own):
+		case s.isTwin(other) && s.outranks(other, s.self):
 			return &Halt{Kind: yielding, witness: r.url, Err: fmt.Errorf("a data directory was copied, so %s runs as the "+
-				"same member, with data that is no older", other.title())}
+				"same member, with a raft log that is no older", other.title())}
 		case r.seated() && s.isOutnumberedBy(other, 0):
 			return &Halt{Kind: yielding, witness: r.url, Err: fmt.Errorf("it has the data of %s, but %s and most other "+
 				"peers have the data of %s. To use this data instead, empty the other peers",
@@ -160,30 +158,38 @@ func (s *survey) mayResume(halt *Halt) bool {
 		}
 	}
 	return halt.is(yielding) && slices.ContainsFunc(s.responses, func(r response) bool {
-		return r.url == halt.witness && r.status != nil && !s.isTwin(r.status) && !s.isOutnumberedBy(r.status, silent)
+		other := r.status
+		if r.url != halt.witness || other == nil || !other.Empty && other.Member == 0 { // It may be starting.
+			return false
+		}
+		prevails := sameMember(other, s.self) && (other.Running || s.outranks(other, s.self))
+		return !prevails && !s.isOutnumberedBy(other, silent)
 	})
 }
 
-// isTwin reports whether another process runs as this peer's member.
-func (s *survey) isTwin(other *status) bool {
-	return other.Run != s.self.Run && other.Running && other.Member == s.self.Member && other.sameCluster(&s.self.Identity)
+// sameMember reports whether two processes have the data of one member, because a data directory was copied.
+func sameMember(a, b *status) bool {
+	return a.Run != b.Run && a.Member == b.Member && a.sameCluster(&b.Identity)
 }
 
-// outranks reports whether the first of two processes with the same member should go on. A listed machine comes first,
-// because the list says where the member belongs, then the newer data, and then the registered address.
-func (s *survey) outranks(a, b *status, m membership.Member) bool {
-	rank := func(st *status) []int64 {
-		listed, registered := int64(0), int64(0)
+// isTwin reports whether another process runs as this peer's member.
+func (s *survey) isTwin(other *status) bool { return other.Running && sameMember(other, s.self) }
+
+// outranks reports whether the first of two processes with the same member should go on. The newer raft log decides,
+// as in an election, because the older one lacks entries that the member has acknowledged. If the logs are equal, a
+// listed machine comes first, and then the one at the registered address.
+func (s *survey) outranks(a, b *status) bool {
+	rank := func(st *status) []uint64 {
+		listed, registered := uint64(0), uint64(0)
 		if slices.Contains(s.list, st.Address) {
 			listed = 1
 		}
-		if s.respondsAt(st, m.PeerURLs) {
+		if m, _ := st.member(st.Member); s.respondsAt(st, m.PeerURLs) {
 			registered = 1
 		}
-		return []int64{listed, st.Revision, registered, int64(st.Run)}
+		return []uint64{uint64(st.LastTerm), uint64(st.LastIndex), listed, registered, uint64(st.Run)}
 	}
-	// A member that is still replaying its log shows older data than it has.
-	return (b.Ready || rank(a)[0] != rank(b)[0]) && slices.Compare(rank(a), rank(b)) > 0
+	return slices.Compare(rank(a), rank(b)) > 0
 }
 
 // isOutnumberedBy reports whether a majority of the peers belongs to another open cluster, the given peer's. This

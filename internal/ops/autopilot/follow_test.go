@@ -137,7 +137,8 @@ func TestReasonToLeave(t *testing.T) {
 func TestReasonToStop(t *testing.T) {
 	neverRan := func(st *status) { st.Members[1].ClientURLs = nil }
 	copyOf := func(id base.MemberID) func(*status) { return func(st *status) { st.Member = id } }
-	newer := func(st *status) { st.Revision = 7 }
+	newer := func(st *status) { st.LastIndex = 7 }
+	laterTerm := func(st *status) { st.LastTerm = 2 }
 	replaying := func(st *status) { st.Ready = false }
 	for _, c := range []struct {
 		name, picture string
@@ -154,8 +155,10 @@ func TestReasonToStop(t *testing.T) {
 		{"this is the original", "fLf", on("c", copyOf(1)), ""},
 		{"the copy has newer data", "fLf", on("a", copyOf(3), newer), ""},
 		{"the original has older data", "fLf", on("c", copyOf(1), newer), "runs as the same member"},
-		{"it has yet to replay its log", "fLf", all(on("c", copyOf(1), newer), on("a", replaying)), ""},
-		{"the member has moved here", "fLf|f", all(on("a", copyOf(4)), on("d", newer)), ""},
+		{"it has yet to replay its log", "fLf", all(on("c", copyOf(1), newer), on("a", replaying)), "the same member"},
+		{"its log is longer but of an earlier term", "fLf", all(on("c", copyOf(1), laterTerm), on("a", newer)), "the same"},
+		{"the member has moved here", "fLf|f", on("a", copyOf(4)), ""},
+		{"the unlisted original is newer", "fLf|f", all(on("a", copyOf(4)), on("d", newer)), "the same member"},
 		{"another cluster has most peers", "XLf", nil, "most other peers have the data of cluster 1"},
 		{"that cluster never opened", "XLf", on("bc", closed), ""},
 		{"that cluster was replaced", "XLf", on("bc", outdated), ""},
@@ -179,6 +182,9 @@ func TestMayResume(t *testing.T) {
 	}{
 		{"the twin runs", "dLf", twin, false},
 		{"the twin has stopped too", "dLf", all(twin, on("c", stopped)), true},
+		{"the twin has stopped with a newer log", "dLf", on("c", stopped, func(st *status) { st.Member, st.LastIndex = 1, 7 }),
+			false},
+		{"the twin is starting", "dLf", on("c", stopped, func(st *status) { st.Info = Info{} }), false},
 		{"the twin does not respond", "dL.", nil, false},
 		{"the twin was emptied", "dLe", nil, true},
 		{"the other cluster has lost its leader", "Xdd", nil, false},

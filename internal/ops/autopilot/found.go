@@ -254,31 +254,17 @@ func (p *Pilot) examine(ctx context.Context, s *survey) {
 		return
 	}
 	p.cfg.Logger.Error("autopilot: cannot examine this member's data for a recovery", zap.Error(p.examineErr))
-	p.publish(func(st *status) {
-		st.Unreadable = p.examineErr.Error()
-		if st.HalfLost { // A raft log without its keyring or its checkpoints will never be readable.
-			st.Report = &lostquorum.Report{
-				Version: lostquorum.ReportVersion, Member: st.Member.String(), Name: st.Name, Cluster: st.Cluster.String(),
-				Lineage: st.Lineage, Data: lostquorum.Damaged, Damage: p.halt.Error(),
-			}
-		}
-	})
+	p.publish(func(st *status) { st.Unreadable = p.examineErr.Error() })
 }
 
 // withSurvivor reads this member's data without changing it.
 func (p *Pilot) withSurvivor(ctx context.Context, use func(*lostquorum.Survivor) error) error {
 	return p.cfg.Guard.Do("read a survivor's data", func() error {
-		if err := p.disk.checkSameMember(); err != nil {
-			return err
-		}
 		keys, err := p.cfg.Unlock(ctx, p.cfg.Dirs)
 		if err != nil {
 			return err
 		}
 		src := lostquorum.Source{FS: p.cfg.FS, Dirs: p.cfg.Dirs, Keys: keys, Clock: p.cfg.Clock}
-		if self := p.self(); self.HalfLost {
-			src.Member, src.Cluster = self.Member, self.Cluster
-		}
 		survivor, err := lostquorum.Read(ctx, src)
 		if err != nil {
 			return err

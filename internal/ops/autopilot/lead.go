@@ -90,8 +90,8 @@ func (r *roster) tolerance() int {
 // the reason instead. All steps are evaluated in every round, so that their timers keep running.
 func (r *roster) nextChange() (change *Change, obstacle string) {
 	if twins := r.filter(func(m *rosterEntry) bool { return m.twice }); len(twins) > 0 {
-		return nil, fmt.Sprintf("two machines run as member %s, because a data directory was copied; "+
-			"stop the copy and empty its data directory", titleOf(twins[0].Member))
+		return nil, fmt.Sprintf("two machines have the data of member %s, because a data directory was copied; "+
+			"the one that is no longer needed stops its member, and says what to do", titleOf(twins[0].Member))
 	}
 	if r.count(func(m *rosterEntry) bool { return m.seat != "" }) == 0 {
 		return nil, "no voter is in --peers; replace the machines in several steps, so that each list keeps a voter"

@@ -101,7 +101,7 @@ func TestLead(t *testing.T) {
 		{"the rest is not healthy", "Lfw", nil, progressOf{2: impaired}, "only 1 of the other 2 voters are healthy"},
 		{"the rest awaits a snapshot", "Lfw", nil, progressOf{2: {RecentActive: true, Snapshot: true}}, "only 1 of"},
 		{"an unreadable list", "Lfw", on("a", func(st *status) { st.List = nil }), nil, "nothing"},
-		{"a copied disk", "Lffff", on("e", func(st *status) { st.Member = 4 }), nil, "two machines run as member d"},
+		{"a copied disk", "Lffff", on("e", func(st *status) { st.Member = 4 }), nil, "have the data of member d"},
 
 		{"a free seat", "Lfn", nil, nil, "after 0s: add_learner c at c:2380"},
 		{"a joiner at the wrong address", "Lfn", on("c", lost), nil, "nothing"},

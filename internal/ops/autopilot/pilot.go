@@ -212,12 +212,12 @@ func (p *Pilot) pause(ctx context.Context) error {
 // halted records why the member has stopped or did not start. It returns the error if that must end the process.
 func (p *Pilot) halted(err error) error {
 	halt, ok := errors.AsType[*Halt](err)
+	mismatch := p.disk.checkPair()
 	switch {
 	case errors.Is(err, repair.ErrRestart):
 		return nil
-	case p.disk.isHalfEmpty():
-		halt = &Halt{Kind: lostDisk, Err: fmt.Errorf("only one of %s and %s holds data, so a disk is lost or not mounted",
-			p.cfg.Dirs.Member, p.cfg.Dirs.WAL)}
+	case mismatch != nil:
+		halt = &Halt{Kind: unpaired, Err: mismatch}
 	case !ok:
 		return err
 	}
@@ -230,11 +230,14 @@ func (p *Pilot) useHalt(halt *Halt) {
 	p.halt = halt
 	p.cfg.Logger.Warn("autopilot: the member cannot run with its files", zap.Error(halt))
 	id := p.self().Identity
-	if id.Member == 0 {
+	switch {
+	case halt.is(unpaired):
+		id = Identity{}
+	case id.Member == 0:
 		id = p.disk.identity()
 		id.Former, id.Ancestors = p.record.Former, p.record.Ancestors
 	}
-	p.publish(func(st *status) { st.Identity, st.Replaced, st.HalfLost = id, halt.is(replaced), halt.is(lostDisk) })
+	p.publish(func(st *status) { st.Identity, st.Replaced, st.Unpaired = id, halt.is(replaced), halt.is(unpaired) })
 }
 
 // stopIfDue stops a member that must not run, and reports whether it did. Clients are let in only after this check, so
@@ -245,9 +248,7 @@ func (p *Pilot) stopIfDue(s *survey) bool {
 	}
 	halt := s.reasonToStop()
 	if halt == nil {
-		if s.self.Ready || len(s.statuses(s.isTwin)) == 0 { // Twins are compared once they have replayed their logs.
-			p.vetted.Store(true)
-		}
+		p.vetted.Store(true)
 		return false
 	}
 	p.stopMember()
@@ -307,7 +308,7 @@ func (p *Pilot) inspect() error {
 		if !empty {
 			st.Wants = 0
 		}
-		st.Empty, st.Kept, st.Misconfigured, st.HalfLost = empty, kept, misconfigured, p.halt.is(lostDisk)
+		st.Empty, st.Kept, st.Misconfigured, st.Unpaired = empty, kept, misconfigured, p.halt.is(unpaired)
 	})
 	return err
 }
@@ -340,7 +341,11 @@ func (p *Pilot) loadRecord() error {
 	p.saved = rec
 	rec.Aside = "" // It is left over if an operator has moved the files back.
 	p.useRecord(rec)
-	if rec.Replaced != "" {
+	mismatch := p.disk.checkSameMember()
+	switch {
+	case mismatch != nil:
+		p.useHalt(&Halt{Kind: unpaired, Err: mismatch})
+	case rec.Replaced != "":
 		p.useHalt(&Halt{Kind: replaced, Err: errors.New(rec.Replaced)})
 	}
 	return nil
@@ -371,7 +376,7 @@ func (p *Pilot) saveRecord() {
 // startMember starts the member. The plan is nil if the member has data.
 func (p *Pilot) startMember(ctx context.Context, plan *bootstrap.Plan) error {
 	p.publish(func(st *status) {
-		st.Empty, st.Wants, st.Replaced, st.HalfLost, st.Misconfigured = false, 0, false, false, ""
+		st.Empty, st.Wants, st.Replaced, st.Unpaired, st.Misconfigured = false, 0, false, false, ""
 		if plan == nil && !st.Founding {
 			st.State, st.Reason = control.Waiting, "this member is starting, or is asking the leader to repair its files"
 		}

@@ -285,11 +285,11 @@ func TestPilotVets(t *testing.T) {
 	onBench(t, "a member that starts again", surveyOf("fLf"), func(b *bench) {
 		open := watch(b, 2)
 		b.fly()
-		b.change(on("c", func(st *status) { st.Member, st.Revision = 1, 7 }))
+		b.change(on("c", func(st *status) { st.Member, st.LastIndex = 1, 7 }))
 		pass(2 * time.Second)
-		b.change(on("c", stopped))
+		b.change(on("c", func(st *status) { st.Member = 3 }))
 		pass(3 * time.Second)
-		b.wantStarts("after its twin has stopped", 2)
+		b.wantStarts("after its twin has gone", 2)
 		if open.Load() || !b.IsOpen() {
 			b.t.Errorf("IsOpen = %v during the first survey and %v after it, want false and true",
 				open.Load(), b.IsOpen())

@@ -62,6 +62,9 @@ type Info struct {
 	Members []membership.Member `json:"members,omitempty"` // as far as the member has applied the log
 	Leader  base.MemberID       `json:"leader,omitzero"`
 	Applied base.Index          `json:"applied,omitzero"`
+	// LastTerm and LastIndex identify the last entry of the member's raft log.
+	LastTerm  base.Term  `json:"last_term,omitzero"`
+	LastIndex base.Index `json:"last_index,omitzero"`
 	// Revision is the revision of the keys as far as the member has applied the log, or 0 if it has stopped.
 	Revision int64 `json:"revision,omitzero"`
 	// Ready means that the member has applied an entry of its own since it started, and so has caught up once.
@@ -112,8 +115,8 @@ type status struct {
 	Tolerance int `json:"tolerance,omitzero"`
 	// Report describes the peer's data. It is present while the cluster needs a recovery.
 	Report *lostquorum.Report `json:"report,omitempty"`
-	// HalfLost means that the peer has only one of its data directory and its separate raft log.
-	HalfLost bool `json:"half_lost,omitempty"`
+	// Unpaired means that the peer's data directory and its separate raft log do not belong together.
+	Unpaired bool `json:"unpaired,omitempty"`
 	// Backups is the summary of the peer's latest view of the repository.
 	Backups string `json:"backups,omitempty"`
 	// BackupRevision is the revision of the latest backup in that view, if the summary names a generation.

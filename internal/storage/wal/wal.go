@@ -83,6 +83,15 @@ func (w *WAL) LastIndex() base.Index {
 	return w.index.table.last()
 }
 
+// Last returns the term of the entry at LastIndex, or 0 if it is unknown, together with that index.
+func (w *WAL) Last() (base.Term, base.Index) {
+	w.index.RLock()
+	defer w.index.RUnlock()
+	last := w.index.table.last()
+	term, _ := w.index.table.term(last)
+	return term, last
+}
+
 // Term returns the term of an entry from FirstIndex()-1 to LastIndex(). The error
 // is ErrCompacted before that range, and at FirstIndex()-1 if that term is
 // unknown. It is ErrUnavailable after it.
