@@ -392,15 +392,14 @@ func (rc *recoverer) openBoth(r *recovered, ck *checkpoint.Checkpoint) error {
 	return both.Wait()
 }
 
-// justReceived reports whether the state may come from a received snapshot that the raft log has not recorded
-// yet. A received snapshot has its own directory, and the log is known to have recorded it once a second
-// checkpoint refers to that directory.
+// justReceived reports whether the state may come from a received snapshot that the raft log has not recorded yet.
 func (r *recovered) justReceived() bool {
 	n := len(r.checkpoints)
-	if n == 0 || r.checkpoints[n-1].Manifest.Dir == "" {
-		return false
+	var previous revlog.Manifest
+	if n > 1 {
+		previous = r.checkpoints[n-2].Manifest
 	}
-	return n < 2 || r.checkpoints[n-2].Manifest.Dir != r.checkpoints[n-1].Manifest.Dir
+	return n > 0 && r.checkpoints[n-1].Manifest.JustReceived(previous)
 }
 
 // openStores opens the revision log and creates the stores.

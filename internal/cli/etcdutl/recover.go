@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -86,6 +87,13 @@ func (r *recovering) read(ctx context.Context, p datadir.Dirs) (s survivor, err 
 	if err := r.checkLog(p); err != nil {
 		return s, err
 	}
+	walDir := ""
+	if !p.WALInside() {
+		walDir, err = filepath.Abs(p.WAL)
+		if err != nil {
+			return s, err
+		}
+	}
 	remove := func() error { return nil }
 	if p.HasDB(r.FS) && !p.HasCheckpoint(r.FS) {
 		to := path.Join(p.Data, copyDir)
@@ -123,8 +131,9 @@ func (r *recovering) read(ctx context.Context, p datadir.Dirs) (s survivor, err 
 	s.Survivor, err = lostquorum.Read(ctx, src)
 	bar.end()
 	if err != nil {
-		return s, errors.Join(err, remove())
+		return s, errors.Join(explainMismatch(err), remove())
 	}
+	s.Report.WALDir = filepath.ToSlash(walDir)
 	s.close = func() error { return errors.Join(s.Survivor.Close(), remove()) }
 	return s, nil
 }
@@ -438,8 +447,7 @@ func (a planResult) lines() string {
 		if a.Backup != nil && a.Backup.Signed {
 			command += " --identity RESTORE-KEY"
 		}
-		text += fmt.Sprintf("Next, run this command on each survivor's machine, starting with %s:\n  %s\n",
-			a.Survivor.Name, command)
+		text += a.nextCommands(command)
 		for _, s := range a.survivors() {
 			if s.LogMissing {
 				text += fmt.Sprintf("On %s, whose raft log is missing, add --member %s.\n", s.Name, s.ID)
@@ -447,6 +455,26 @@ func (a planResult) lines() string {
 		}
 	}
 	return text
+}
+
+// nextCommands says how to run the given command on the survivors, each with the --wal-dir of its report.
+func (a planResult) nextCommands(command string) string {
+	commandFor := func(s lostquorum.Survived) string {
+		if s.WALDir == "" {
+			return command
+		}
+		return command + " " + shellLine([]string{"--wal-dir", s.WALDir})
+	}
+	if !slices.ContainsFunc(a.Others, func(s lostquorum.Survived) bool { return s.WALDir != a.Survivor.WALDir }) {
+		return fmt.Sprintf("Next, run this command on each survivor's machine, starting with %s:\n  %s\n",
+			a.Survivor.Name, commandFor(a.Survivor))
+	}
+	var b strings.Builder
+	b.WriteString("Next, run these commands in order:\n")
+	for _, s := range a.survivors() {
+		fmt.Fprintf(&b, "  on %s: %s\n", s.Name, commandFor(s))
+	}
+	return b.String()
 }
 
 // clusterID parses the cluster ID of a report or a plan. It returns 0 if the ID is unknown.

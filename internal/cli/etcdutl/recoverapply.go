@@ -49,6 +49,9 @@ If the command is interrupted, run it again with the same plan to resume.`,
 				return fmt.Errorf("%s is not a plan that this version of etcdutl supports; create the plan with the same "+
 					"release", args[0])
 			}
+			if err := a.checkWALDir(planResult{Plan: &a.plan}.survivors()); err != nil {
+				return err
+			}
 			if !yes {
 				if err := a.confirm(); err != nil {
 					return err
@@ -81,6 +84,23 @@ func (a *application) confirm() error {
 		return errors.Join(errors.New("nothing was changed"), err)
 	}
 	return nil
+}
+
+// checkWALDir returns an error unless one of the candidates was reported with its raft log in the same kind of
+// place, inside or outside the data directory. Otherwise the new log would be where the member does not look for it.
+// The paths themselves may differ, because a disk may be mounted elsewhere.
+func (a *application) checkWALDir(candidates []lostquorum.Survived) error {
+	inside := a.final.WALInside()
+	if slices.ContainsFunc(candidates, func(s lostquorum.Survived) bool { return (s.WALDir == "") == inside }) {
+		return nil
+	}
+	s := candidates[0]
+	if inside {
+		return fmt.Errorf("the report for %s was made with --wal-dir %s; pass the member's --wal-dir here too",
+			s.Name, shellLine([]string{s.WALDir}))
+	}
+	return fmt.Errorf("the report for %s was made without --wal-dir; leave it out, "+
+		"or create a new report with it, and then a new plan", s.Name)
 }
 
 // formerSuffix returns the suffix that is appended to the names of the old directories.
@@ -142,6 +162,12 @@ func (a *application) moveOnce(from, to string) error {
 
 // prepare checks that the plan fits the directory, and builds the new member.
 func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err error) {
+	if wal.Exist(a.FS, a.final.WAL) {
+		// An empty directory stands in for lost data, so that there is one to lock and to rename.
+		if err := a.FS.MkdirAll(a.final.Member); err != nil {
+			return err
+		}
+	}
 	lock := io.Closer(nil)
 	if a.final.HasDB(a.FS) {
 		lock, err = a.LockDB(a.final.DB(), a.timeout)
@@ -161,6 +187,10 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 		return err
 	}
 	a.own = id.String()
+	own := slices.DeleteFunc(planResult{Plan: &a.plan}.survivors(), func(s lostquorum.Survived) bool { return s.ID != id })
+	if err := a.checkWALDir(own); err != nil {
+		return err
+	}
 	if err := a.checkOthers(ctx); err != nil {
 		return err
 	}

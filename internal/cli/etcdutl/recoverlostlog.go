@@ -1,6 +1,7 @@
 package etcdutl
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -57,6 +58,18 @@ func (r *recovering) namedMember(src lostquorum.Source) (base.MemberID, error) {
 		return 0, fmt.Errorf("--member %q does not identify one member; the last checkpoint lists %s", r.member, list)
 	}
 	return matches[0], nil
+}
+
+// explainMismatch adds the next steps to an error about data and a raft log that do not belong together.
+func explainMismatch(err error) error {
+	mismatch, ok := errors.AsType[*lostquorum.MismatchError](err)
+	if !ok {
+		return err
+	}
+	return fmt.Errorf("%w. Check that the right disks are mounted, or report on each alone:\n"+
+		"  the data:      etcdutl recover report %s --wal-dir EMPTY-DIR --member NAME\n"+
+		"  the raft log:  etcdutl recover report EMPTY-DIR --wal-dir %s",
+		err, shellLine([]string{mismatch.Dirs.Data}), shellLine([]string{mismatch.Dirs.WAL}))
 }
 
 // dirArguments returns the arguments with which another subcommand reads the same directory.

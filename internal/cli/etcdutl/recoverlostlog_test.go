@@ -43,6 +43,7 @@ func planWithoutRaftLog(t *testing.T, dir, walDir string) string {
 	must(t, vfs.WriteFile(vfs.OS{}, work+"/a.json", []byte(report)))
 	wantRecover(t, 0, "Any writes after revision 21 are lost, because the raft log of a is missing",
 		"plan", work+"/a.json", "-o", work+"/plan")
+	wantRecover(t, 0, "DATA-DIR --wal-dir "+walDir+"\n", "plan", work+"/a.json", "-o", work+"/plan")
 	return work + "/plan"
 }
 
@@ -54,6 +55,7 @@ func TestRecoverWithoutRaftLog(t *testing.T) {
 		dir, "--wal-dir", walDir, "--member", "a")
 	plan := planWithoutRaftLog(t, dir, walDir)
 	apply := []string{"apply", plan, dir, "--yes", "--wal-dir", walDir}
+	wantRecover(t, 1, "was made with --wal-dir "+walDir, "apply", plan, dir, "--yes", "--member", "a")
 	wantRecover(t, 1, "pass --member", apply...)
 	wantRecover(t, 1, "the plan does not cover", append(apply, "--member", "b")...)
 	for range 2 { // The second run must not mistake the new raft log for the old one.
@@ -80,6 +82,19 @@ func TestRecoverWithoutRaftLogOthersRun(t *testing.T) {
 	if rc != exitNotNeeded {
 		t.Errorf("recover apply: exit code %d, want %d; output:\n%s%s", rc, exitNotNeeded, out, stderr)
 	}
+}
+
+// TestRecoverMismatch checks that the data of one member is never reported with the raft log of another.
+func TestRecoverMismatch(t *testing.T) {
+	var dirs, logs [2]string
+	for i, name := range []string{"a", "b"} {
+		logs[i] = filepath.ToSlash(t.TempDir()) + "/wal"
+		url := "http://" + name + ":1"
+		dirs[i], _ = restored(t, snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20}), "--wal-dir", logs[i],
+			"--name", name, "--initial-advertise-peer-urls", url, "--initial-cluster", name+"="+url)
+	}
+	wantRecover(t, 1, "do not belong together", "report", dirs[0], "--wal-dir", logs[1])
+	wantRecover(t, 1, "report EMPTY-DIR --wal-dir "+logs[0], "report", dirs[1], "--wal-dir", logs[0])
 }
 
 // TestRecoverEtcdWithoutRaftLog checks that the error names the command that can use etcd's database alone.

@@ -99,6 +99,8 @@ type Survived struct {
 	Removed  bool       `json:"removed,omitempty"`
 	// LogMissing means that the member has only its last checkpoint.
 	LogMissing bool `json:"raft_log_missing,omitempty"`
+	// WALDir is the --wal-dir of the member's report, if it had one.
+	WALDir string `json:"wal_dir,omitempty"`
 }
 
 // CanStart reports whether the member can run as it is, and vote.
@@ -229,6 +231,7 @@ func (r *Report) survived() Survived {
 		}
 	}
 	s.ID, s.Name, s.LogMissing = r.id(), r.title(), r.LogMissing
+	s.WALDir = r.WALDir
 	if len(s.PeerURLs) == 0 { // it was removed; `etcdctl member update` corrects it
 		s.PeerURLs = []string{"http://localhost:2380"}
 	}

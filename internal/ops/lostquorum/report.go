@@ -44,6 +44,8 @@ type Report struct {
 
 	// LogMissing means that there is no raft log at all, so the data comes from the last checkpoint.
 	LogMissing bool `json:"raft_log_missing,omitempty"`
+	// WALDir is the --wal-dir that the report was made with. It is empty if the log is in the data directory.
+	WALDir string `json:"wal_dir,omitempty"`
 
 	joined *base.Lineage // base.Origin.Joined, while the report is being made
 }

@@ -44,6 +44,7 @@ type Source struct {
 	Cluster base.ClusterID
 
 	noLog bool
+	log   wal.Summary
 }
 
 // Survivor is the state of a member after its whole raft log has been applied.
@@ -54,12 +55,25 @@ type Survivor struct {
 	machine *state.Machine
 }
 
+// MismatchError means that the raft log is not the one that the data was made from. No report is made, because it
+// would combine the identity in the log with the data of what may be another member.
+type MismatchError struct {
+	Dirs   datadir.Dirs
+	Reason string
+}
+
+func (e *MismatchError) Error() string {
+	return fmt.Sprintf("the data in %s and the raft log in %s do not belong together: %s",
+		e.Dirs.Data, e.Dirs.WAL, e.Reason)
+}
+
 // minLeaseTTL is the shortest lease TTL in seconds with etcd's default election timeout.
 const minLeaseTTL = 2
 
 // Read reads all of a member's files and applies its whole raft log, including entries that are not
 // known to be committed. Damage is described in the report rather than returned as an error. Content
-// may be called unless Report.Data is Damaged. The caller must Close the result.
+// may be called unless Report.Data is Damaged. The caller must Close the result. If the data and the
+// raft log do not belong together, the error is a *MismatchError.
 //
 // The member may be running, but should be idle, because a concurrent checkpoint looks like damage.
 func Read(ctx context.Context, src Source) (*Survivor, error) {
@@ -69,6 +83,7 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 	}
 	r := Report{Version: ReportVersion, Data: Whole, Log: true}
 	src.noLog = src.Member != 0 && !wal.Exist(src.FS, src.Dirs.WAL)
+	src.log = log
 	id, cluster, err := wal.ParseMetadata(log.Metadata)
 	switch {
 	case src.noLog:
@@ -110,7 +125,7 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 			}
 			r.Data = Rebuilt // startup skips damaged checkpoints, but would fail with this error
 		}
-		if encryption.IsKeyError(err) || ctx.Err() != nil {
+		if encryption.IsKeyError(err) || ctx.Err() != nil || errors.As(err, new(*MismatchError)) {
 			return nil, err
 		}
 		r.note(err)
@@ -125,6 +140,9 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 		s, err := r.try(ctx, src, nil)
 		if err == nil {
 			return s, nil
+		}
+		if errors.As(err, new(*MismatchError)) {
+			return nil, err
 		}
 		r.note(err)
 	}
@@ -313,7 +331,7 @@ func (s *Survivor) replay(ctx context.Context, src Source, ck *checkpoint.Checkp
 }
 
 // entries returns the raft log entries after a position, and the commit index. If the log is damaged, it
-// returns the entries before the damage. If the log does not belong to the checkpoint, it returns no entries.
+// returns the entries before the damage. It opens the log with the same checks as startup.
 func (s *Survivor) entries(
 	src Source,
 	ck *checkpoint.Checkpoint,
@@ -323,26 +341,45 @@ func (s *Survivor) entries(
 		s.Report.note(errors.New("the raft log is missing, so writes after the last checkpoint are unknown"))
 		return nil, from.Index, nil
 	}
+	from.Followed = true
 	if ck != nil {
+		if reason := s.strangeLog(src, ck); reason != "" {
+			return nil, 0, &MismatchError{Dirs: src.Dirs, Reason: reason}
+		}
 		m, err := revlog.ParseManifest(ck.Log)
 		from.ConfState = new(raftpb.ConfState)
 		if err := errors.Join(err, proto.Unmarshal(ck.ConfState, from.ConfState)); err != nil {
 			return nil, 0, err
 		}
-		from.Followed = m.Dir == "" // otherwise it came from a snapshot, which may be newer than the log
+		from.Followed = !m.JustReceived(manifestBefore(src, ck.Applied))
 	}
 	// As at startup, the check that this is the right log is less strict without a mark.
 	from.Mark, _ = wal.ReadMark(src.FS, path.Join(src.Dirs.Checkpoints, wal.MarkName))
-	w, replay, err := wal.Open(
-		wal.Options{FS: s.files, Keys: src.Keys, Dir: src.Dirs.WAL, Clock: src.Clock, NoSync: true},
-		from,
-	)
+	opts := wal.Options{FS: s.files, Keys: src.Keys, Dir: src.Dirs.WAL, Clock: src.Clock, NoSync: true}
+	w, replay, err := wal.Open(opts, from)
+	if refusal, ok := errors.AsType[*wal.ForeignError](err); ok && from.Index == 0 {
+		// Startup refuses a log whose checkpoints are missing, but the data can be rebuilt from it.
+		from.Followed = false
+		w, replay, err = wal.Open(opts, from)
+		if err == nil {
+			s.Report.Data = Rebuilt
+			s.Report.note(fmt.Errorf("the member cannot start with its raft log alone: %s", refusal.Reason))
+			// The entries that came as a snapshot were only in the checkpoint.
+			s.Report.Log = !slices.ContainsFunc(replay.Snapshots, func(snap wal.Snapshot) bool {
+				n := base.Index(len(replay.Entries))
+				return snap.Index > n || snap.Index > 0 && base.Term(replay.Entries[snap.Index-1].GetTerm()) != snap.Term
+			})
+		}
+	}
 	if err == nil {
 		return replay.Entries, base.Index(replay.HardState.GetCommit()), w.Close()
 	}
 	var foreign *wal.ForeignError
 	var damage *wal.CorruptError
 	wrong := errors.As(err, &foreign)
+	if cutShort := src.log.Torn != "" && src.log.LastIndex < max(from.Index, from.Mark.Index); wrong && !cutShort {
+		return nil, 0, &MismatchError{Dirs: src.Dirs, Reason: foreign.Reason}
+	}
 	if _, known := s.machine.Members.Get(s.Report.id()); ck != nil && !known || !wrong && !errors.As(err, &damage) {
 		return nil, 0, err // perhaps the log of another cluster
 	}
@@ -362,6 +399,43 @@ func (s *Survivor) entries(
 		tail = nil
 	}
 	return tail, min(base.Index(sum.HardState.GetCommit()), from.Index+base.Index(len(tail))), nil
+}
+
+// strangeLog returns the reason why the raft log cannot belong to the checkpoint's member, or "" if there is none.
+// It covers the logs of earlier and later members that have no entry to compare with the checkpoint.
+func (s *Survivor) strangeLog(src Source, ck *checkpoint.Checkpoint) string {
+	r := &s.Report
+	_, known := s.machine.Members.Get(r.id())
+	known = known || s.machine.Members.IsRemoved(r.id())
+	origin, _ := wal.ParseOrigin(src.log.Metadata) // an unreadable origin proves nothing
+	// A member that joined does not appear in the checkpoints that it takes while it catches up.
+	mustBeKnown := origin.Reason != "" && ck.Revision > 1 || src.log.FirstIndex > ck.Applied+1 && ck.Applied > 0
+	switch {
+	case r.joined != nil && r.joined.Unrelated(s.machine.Generation.Lineage()):
+		return fmt.Sprintf("the log is of generation %s, and the data of another", r.joined.ID)
+	case !known && mustBeKnown:
+		return fmt.Sprintf("the log is of member %s, which the data does not list", r.Member)
+	}
+	return ""
+}
+
+// manifestBefore returns the manifest of the newest readable checkpoint before an index, or the zero value.
+func manifestBefore(src Source, index base.Index) revlog.Manifest {
+	checkpoints, _ := checkpoint.List(src.FS, src.Dirs.Checkpoints) // Read has listed them already
+	files := encryption.FS{FS: src.FS, Keys: src.Keys}
+	for _, applied := range checkpoints {
+		if applied >= index {
+			continue
+		}
+		ck, err := checkpoint.Read(files, path.Join(src.Dirs.Checkpoints, checkpoint.FileName(applied)))
+		if err != nil {
+			continue
+		}
+		if m, err := revlog.ParseManifest(ck.Log); err == nil {
+			return m
+		}
+	}
+	return revlog.Manifest{}
 }
 
 func votersOf(s *membership.Store) []string {

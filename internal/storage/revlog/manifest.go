@@ -161,3 +161,10 @@ func (m Manifest) check() error {
 
 // active returns the active segment.
 func (m Manifest) active() SegmentInfo { return m.Segments[len(m.Segments)-1] }
+
+// JustReceived reports whether a checkpoint with this manifest may come from a received snapshot that the raft log
+// has not recorded yet. A received snapshot has its own directory, and the log is known to have recorded it once a
+// second checkpoint refers to that directory. The argument is the previous checkpoint's manifest, or the zero value.
+func (m *Manifest) JustReceived(previous Manifest) bool {
+	return m.Dir != "" && m.Dir != previous.Dir
+}
