@@ -553,9 +553,7 @@ func TestAutopilotMemberWithData(t *testing.T) {
 				f.checkpoint(m[2])
 				f.removeDir(m[2], dir)
 				f.powerOn(m[2])
-				if dir == mountedWAL { // A short raft log is enough to start from.
-					f.waits(decisionTime, m[2], "mount the right one and restart the member")
-				}
+				f.waits(decisionTime, m[2], "mount the right one and restart the member")
 				f.settle()
 				f.healsWithoutLoss()
 			}

@@ -190,6 +190,8 @@ func (f *fleet) follow(m *machine, reason string) bool {
 	switch dirs := moveAdvice.FindStringSubmatch(reason); {
 	case says("a recovery begins by itself") && f.rng.IntN(8) > 0:
 		return false
+	case says("the cluster may be running elsewhere") && f.rng.IntN(4) == 0:
+		f.listLeader()
 	case says("etcdctl cluster init --from-backup POINT"):
 		return m.initCluster(f.newestGeneration().String()) == nil
 	case says("etcdctl cluster init --from-backup"):
@@ -197,7 +199,11 @@ func (f *fleet) follow(m *machine, reason string) bool {
 	case says("etcdctl cluster init"):
 		return m.initCluster("") == nil
 	case says("etcdctl cluster recover"):
-		return m.recoverCluster() == nil
+		err := m.recoverCluster()
+		if err == nil || !strings.Contains(err.Message, "move their data directories away") {
+			return err == nil
+		}
+		f.wipe(f.listed...)
 	case says("is not wanted"), says("stop the members of one of them"):
 		f.keepOneCluster()
 	case says("add it to the list, or stop it"):

@@ -101,6 +101,8 @@ func (s *survey) firstProblem(peers []control.Peer, live *status, voters int) st
 			return fmt.Sprintf("%s is %s", name, peer.State)
 		case peer.Cluster != live.Cluster.String():
 			return name + " belongs to another cluster"
+		case peer.Role == "":
+			return name + " is no longer a member"
 		}
 	}
 	for _, r := range s.listed() {

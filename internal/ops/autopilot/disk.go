@@ -154,29 +154,22 @@ func (d disk) identity() Identity {
 	return id
 }
 
-// checkPair returns an error if the raft log has its own directory, and that is why a member has failed to start.
+// checkPair returns an error if the raft log has its own directory, and does not belong to the data directory. A member
+// could start from a complete log alone, but nothing would show whether that log is an old copy.
 func (d disk) checkPair() error {
 	hasState, stateErr := d.hasState()
 	hasLog, logErr := d.contains(d.dirs.WAL, isRaftLogFile)
+	rec, recordErr := d.read(d.dirs.Member)
 	switch {
 	case d.dirs.WALInside() || stateErr != nil || logErr != nil:
-		return nil
 	case hasState && !hasLog:
 		return fmt.Errorf("%s holds data, but %s holds no raft log", d.dirs.Member, d.dirs.WAL)
-	case hasLog && !hasState:
+	case hasLog && !hasState && errors.Is(recordErr, fs.ErrNotExist): // A joining member has only its record at first.
 		return fmt.Errorf("%s holds a raft log, but %s holds no data", d.dirs.WAL, d.dirs.Member)
+	case recordErr == nil && differ(rec.Member, d.identity().Member):
+		return fmt.Errorf("%s and the raft log in %s belong to different members", d.dirs.Member, d.dirs.WAL)
 	}
-	return d.checkSameMember()
-}
-
-// checkSameMember returns an error if a separate raft log belongs to another member than the data directory does. That
-// happens if one of two old volumes returns after the peer has joined anew.
-func (d disk) checkSameMember() error {
-	rec, err := d.read(d.dirs.Member)
-	if err != nil || d.dirs.WALInside() || !differ(rec.Member, d.identity().Member) {
-		return nil
-	}
-	return fmt.Errorf("%s and the raft log in %s belong to different members", d.dirs.Member, d.dirs.WAL)
+	return nil
 }
 
 func (d disk) mark() wal.Mark {

@@ -343,8 +343,8 @@ func TestRaftLogOfAnotherMember(t *testing.T) {
 	inLog := d.identity().Member
 	for recorded, wantErr := range map[base.MemberID]bool{0: false, inLog: false, inLog + 1: true} {
 		must(t, d.save(d.dirs.Member, record{Member: recorded}))
-		if err := d.checkSameMember(); (err != nil) != wantErr {
-			t.Errorf("with member %s in the record and %s in the raft log, checkSameMember = %v, want an error: %v",
+		if err := d.checkPair(); (err != nil) != wantErr {
+			t.Errorf("with member %s in the record and %s in the raft log, checkPair = %v, want an error: %v",
 				recorded, inLog, err, wantErr)
 		}
 	}

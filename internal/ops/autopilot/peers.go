@@ -216,7 +216,7 @@ func (s *survey) markImpostors() {
 	for i := range s.listed() {
 		r := &s.responses[i]
 		if r.status != nil && r.status.Address != "" && r.status.Address != r.url && slices.Equal(r.status.List, s.list) {
-			r.state, r.problem = control.Foreign, "leads to "+r.status.title()
+			r.state, r.problem = control.Foreign, "leads to the peer that is listed as "+address(r.status.Address)
 			r.status = nil
 		}
 	}

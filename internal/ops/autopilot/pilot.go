@@ -23,6 +23,7 @@ import (
 	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/ops/backup"
 	"keelson/internal/ops/repair"
+	"keelson/internal/storage/wal"
 )
 
 const (
@@ -212,12 +213,13 @@ func (p *Pilot) pause(ctx context.Context) error {
 // halted records why the member has stopped or did not start. It returns the error if that must end the process.
 func (p *Pilot) halted(err error) error {
 	halt, ok := errors.AsType[*Halt](err)
-	mismatch := p.disk.checkPair()
+	foreign, isForeign := errors.AsType[*wal.ForeignError](err)
 	switch {
 	case errors.Is(err, repair.ErrRestart):
 		return nil
-	case mismatch != nil:
-		halt = &Halt{Kind: unpaired, Err: mismatch}
+	case isForeign && !p.cfg.Dirs.WALInside():
+		halt = &Halt{Kind: unpaired, Err: fmt.Errorf("the raft log in %s does not go with the data in %s: %s",
+			foreign.Dir, p.cfg.Dirs.Member, foreign.Reason)}
 	case !ok:
 		return err
 	}
@@ -334,6 +336,10 @@ func (p *Pilot) checkSetup() string {
 
 // loadRecord reads the record of a member that is about to start.
 func (p *Pilot) loadRecord() error {
+	if err := p.disk.checkPair(); err != nil {
+		p.useHalt(&Halt{Kind: unpaired, Err: err})
+		return nil
+	}
 	rec, err := p.disk.load()
 	if err != nil {
 		return err
@@ -341,11 +347,7 @@ func (p *Pilot) loadRecord() error {
 	p.saved = rec
 	rec.Aside = "" // It is left over if an operator has moved the files back.
 	p.useRecord(rec)
-	mismatch := p.disk.checkSameMember()
-	switch {
-	case mismatch != nil:
-		p.useHalt(&Halt{Kind: unpaired, Err: mismatch})
-	case rec.Replaced != "":
+	if rec.Replaced != "" {
 		p.useHalt(&Halt{Kind: replaced, Err: errors.New(rec.Replaced)})
 	}
 	return nil
