@@ -2,6 +2,7 @@ package lostquorum
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -17,12 +18,17 @@ func word(n int) string {
 	return fmt.Sprint(n)
 }
 
-func areGone(n, of int) string {
-	verb := "are"
-	if n == 1 {
+// lostVoters says how many voters no longer have their raft logs.
+func (p *Plan) lostVoters() string {
+	verb, state := "are", "gone"
+	if p.LostVoters == 1 {
 		verb = "is"
 	}
-	text := fmt.Sprintf("%s of %s voters %s gone", word(n), word(of), verb)
+	isDamaged := func(s Survived) bool { return !s.Log && !s.IsLearner && !s.Removed }
+	if isDamaged(p.Survivor) || slices.ContainsFunc(p.Others, isDamaged) {
+		state = "gone or damaged"
+	}
+	text := fmt.Sprintf("%s of %s voters %s %s", word(p.LostVoters), word(p.Voters), verb, state)
 	return strings.ToUpper(text[:1]) + text[1:]
 }
 
@@ -30,10 +36,13 @@ func areGone(n, of int) string {
 func (p *Plan) MayBeLost() string {
 	own, kept := p.Survivor.Name, humanize.Comma(p.KeptRevision)
 	switch {
+	case p.NothingLost && p.LostVoters == 0:
+		return fmt.Sprintf("No acknowledged writes are lost. Every voter still has its raft log, and %s has all the writes.",
+			own)
 	case p.NothingLost:
 		return fmt.Sprintf(
 			"No acknowledged writes are lost. %s, but each of those writes reached a survivor, and %s has them all.",
-			areGone(p.LostVoters, p.Voters),
+			p.lostVoters(),
 			own,
 		)
 	case p.Backup != nil:
@@ -62,7 +71,7 @@ func (p *Plan) MayBeLost() string {
 	return fmt.Sprintf(
 		"%s. Every acknowledged write up to revision %s is kept. Later writes are lost if they reached only the "+
 			"missing members; there is no way to tell how many did.",
-		areGone(p.LostVoters, p.Voters),
+		p.lostVoters(),
 		kept,
 	)
 }
