@@ -43,8 +43,8 @@
 //
 //	<data-dir>/member.restoring/   a member that is being restored
 //	<wal-dir>.restoring/           its raft log, if --wal-dir is set
-//	<data-dir>/member.recovering/  a member that `recover apply` is building (also <wal-dir>.recovering/)
-//	<data-dir>/member.before-*/    the member as it was before a recovery (also <wal-dir>.before-*/)
+//	<data-dir>/member.recovering/  a member that `recover apply` is building (also in <wal-dir>)
+//	<data-dir>/member.before-*/    the member as it was before a recovery (also in <wal-dir>)
 //	<data-dir>/recover.tmp/        a converted copy of an etcd member, while recover reads it
 //	<data-dir>/RECOVERED           the recovery plan that was applied
 package etcdutl

@@ -106,34 +106,55 @@ func (a *application) checkWALDir(candidates []lostquorum.Survived) error {
 // formerSuffix returns the suffix that is appended to the names of the old directories.
 func (a *application) formerSuffix() string { return ".before-" + a.plan.Stamp() }
 
+// sideDirs returns the directories for the old or the new files. A separate raft log gets a subdirectory, because its
+// own directory may be a mount point.
+func (a *application) sideDirs(suffix string) datadir.Dirs {
+	d := a.final.WithSuffix(suffix)
+	if !a.final.WALInside() {
+		d.WAL = path.Join(a.final.WAL, path.Base(d.Member))
+	}
+	return d
+}
+
 // run performs the following steps. Each step is durable before the next begins, so a second run can tell how
 // far the first run got and resume there.
 //
 //	1  build the new member in member.recovering
-//	2  rename the old directories, the raft log first
-//	3  rename the new ones, the raft log last
+//	2  move the old raft log aside, and then the old member
+//	3  move the new raft log into place, and then the new member
 //	4  write RECOVERED
 //
 // Between steps 2 and 3 the directory has no member. If the server is started then, it refuses to bootstrap a
 // new member (see datadir.CutOff).
 func (a *application) run(ctx context.Context) (err error) {
 	a.FS = vfs.WithOwnerOf(a.FS, a.final.Data)
-	former, building := a.final.WithSuffix(a.formerSuffix()), a.final.WithSuffix(datadir.RecoveringSuffix)
-	_, movedMember := a.FS.Stat(former.Member)
-	_, movedLog := a.FS.Stat(former.WAL)
-	if errors.Is(movedMember, fs.ErrNotExist) && errors.Is(movedLog, fs.ErrNotExist) {
-		if err := a.prepare(ctx, building); err != nil {
+	former, building := a.sideDirs(a.formerSuffix()), a.sideDirs(datadir.RecoveringSuffix)
+	_, err = a.FS.Stat(former.Member)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		// Until the old member has moved, any raft log in the final place is the old one.
+		if !wal.Exist(a.FS, former.WAL) {
+			if err := a.prepare(ctx, building); err != nil {
+				return err
+			}
+		}
+		if err := a.moveRaftLog(a.final.WAL, former.WAL); err != nil {
 			return err
 		}
+	case err != nil:
+		return err
 	}
-	steps := [][2]string{{a.final.Member, former.Member}, {building.Member, a.final.Member}}
-	if !a.final.WALInside() {
-		steps = append([][2]string{{a.final.WAL, former.WAL}}, append(steps, [2]string{building.WAL, a.final.WAL})...)
+	if err := a.moveOnce(a.final.Member, former.Member); err != nil {
+		return fmt.Errorf("%w; if it is a mounted disk, recover a copy of the directory", err)
 	}
-	for _, s := range steps {
-		if err := a.moveOnce(s[0], s[1]); err != nil {
-			return fmt.Errorf("%w; if it is a mounted disk, recover a copy of the directory", err)
-		}
+	if err := a.moveRaftLog(building.WAL, a.final.WAL); err != nil {
+		return err
+	}
+	if err := a.moveOnce(building.Member, a.final.Member); err != nil {
+		return err
+	}
+	if err := a.FS.RemoveAll(building.WAL); err != nil {
+		return err
 	}
 	b, err := json.MarshalIndent(a.plan, "", "  ")
 	if err != nil {
@@ -143,6 +164,39 @@ func (a *application) run(ctx context.Context) (err error) {
 		return err
 	}
 	return a.FS.SyncDir(a.final.Data)
+}
+
+// moveRaftLog moves the files of a separate raft log that an earlier run has not moved yet. A log inside the member's
+// directory moves with that directory instead.
+func (a *application) moveRaftLog(from, to string) error {
+	if a.final.WALInside() {
+		return nil
+	}
+	names, err := a.FS.List(from)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if err := a.FS.MkdirAll(to); err != nil {
+		return err
+	}
+	if err := vfs.SyncParents(a.FS, to); err != nil {
+		return err
+	}
+	for _, name := range names {
+		if !strings.Contains(name, ".wal") { // A disk has other entries too, such as lost+found.
+			continue
+		}
+		if err := a.FS.Rename(path.Join(from, name), path.Join(to, name)); err != nil {
+			return err
+		}
+	}
+	if err := a.FS.SyncDir(to); err != nil {
+		return err
+	}
+	return a.FS.SyncDir(from)
 }
 
 // moveOnce renames a directory. It does nothing if an earlier run already did so, or if the source does not
@@ -194,15 +248,8 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 	if err := a.checkOthers(ctx); err != nil {
 		return err
 	}
-	if !a.final.WALInside() {
-		// An empty directory stands in for a lost raft log. Without one to rename, a second run would take the new
-		// log for the old one.
-		if err := a.FS.MkdirAll(a.final.WAL); err != nil {
-			return err
-		}
-	}
 	if id != a.plan.Survivor.ID {
-		return nil
+		return a.FS.SyncDir(a.final.Data) // The member's directory may have been created above.
 	}
 	s, err := a.read(ctx, a.final)
 	if err != nil {
@@ -224,6 +271,9 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 	}}
 	if err := a.build(ctx, a.target(building, r, plan), s); err != nil {
 		return errors.Join(err, a.FS.RemoveAll(building.Member), a.FS.RemoveAll(building.WAL))
+	}
+	if err := vfs.SyncParents(a.FS, building.WAL); err != nil { // A lost --wal-dir has just been created.
+		return err
 	}
 	for _, dir := range []string{building.Checkpoints, building.Member, a.final.Data, path.Dir(building.WAL)} {
 		if err := a.FS.SyncDir(dir); err != nil {
@@ -384,7 +434,7 @@ func (r applied) lines() string {
 	}
 	return fmt.Sprintf(
 		"%s The old data is in %s.\nNext, add the members one at a time, each with an empty data directory and its "+
-			"usual flags:\n  %s\n",
+			"usual flags:\n  %s\nMembers that run with --peers join by themselves and need only be started.\n",
 		text,
 		r.Former,
 		strings.Join(r.Next, "\n  "),

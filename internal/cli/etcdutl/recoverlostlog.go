@@ -30,11 +30,14 @@ func (r *recovering) checkLog(p datadir.Dirs) error {
 	return nil
 }
 
-// namedMember returns the member that --member names, or 0 if the directory has a raft log or has no checkpoint
-// to use instead. A checkpoint lists the members but does not say which of them wrote it.
+// namedMember returns the member that --member names, or 0 if the directory has a raft log. A checkpoint lists the
+// members but does not say which of them wrote it.
 func (r *recovering) namedMember(src lostquorum.Source) (base.MemberID, error) {
-	if wal.Exist(r.FS, src.Dirs.WAL) || !src.Dirs.HasCheckpoint(r.FS) {
+	if wal.Exist(r.FS, src.Dirs.WAL) {
 		return 0, nil
+	}
+	if !src.Dirs.HasCheckpoint(r.FS) {
+		return 0, r.noDataError(src.Dirs)
 	}
 	members, err := lostquorum.Members(src)
 	if err != nil {
@@ -60,16 +63,32 @@ func (r *recovering) namedMember(src lostquorum.Source) (base.MemberID, error) {
 	return matches[0], nil
 }
 
-// explainMismatch adds the next steps to an error about data and a raft log that do not belong together.
+// noDataError returns the error for a directory that has neither a raft log nor a checkpoint.
+func (r *recovering) noDataError(p datadir.Dirs) error {
+	if _, err := r.FS.Stat(p.Member); err != nil {
+		return fmt.Errorf("%s has no data and %s has no raft log: %w", p.Data, p.WAL, err)
+	}
+	return fmt.Errorf("%s. This member has no checkpoint, so it has no data without its log. If the log is lost, "+
+		"recover from the other members or from a backup, and move %s away so that this member can join again",
+		missingLog(p), p.Member)
+}
+
+// explainMismatch adds the next steps to an error about data and a raft log that do not belong together. The steps
+// use the member's real directories, because `recover apply` must replace the files that the member starts with.
 func explainMismatch(err error) error {
 	mismatch, ok := errors.AsType[*lostquorum.MismatchError](err)
 	if !ok {
 		return err
 	}
-	return fmt.Errorf("%w. Check that the right disks are mounted, or report on each alone:\n"+
-		"  the data:      etcdutl recover report %s --wal-dir EMPTY-DIR --member NAME\n"+
-		"  the raft log:  etcdutl recover report EMPTY-DIR --wal-dir %s",
-		err, shellLine([]string{mismatch.Dirs.Data}), shellLine([]string{mismatch.Dirs.WAL}))
+	p := mismatch.Dirs
+	data, args := p.Member+" (except wal)", []string{p.Data}
+	if !p.WALInside() {
+		data, args = p.Member, append(args, "--wal-dir", p.WAL)
+	}
+	report := "etcdutl recover report " + shellLine(args)
+	return fmt.Errorf("%w. Check that the right disks are mounted. If the matching disk is gone, keep one of the two:\n"+
+		"  the data:      move %s/*.wal to another directory, then run %s --member NAME\n"+
+		"  the raft log:  move %s to another directory, then run %s", err, p.WAL, report, data, report)
 }
 
 // dirArguments returns the arguments with which another subcommand reads the same directory.

@@ -2,7 +2,9 @@ package etcdutl
 
 import (
 	"context"
+	"errors"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -10,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs"
 	"keelson/internal/testing/adopttest"
 )
@@ -94,7 +97,59 @@ func TestRecoverMismatch(t *testing.T) {
 			"--name", name, "--initial-advertise-peer-urls", url, "--initial-cluster", name+"="+url)
 	}
 	wantRecover(t, 1, "do not belong together", "report", dirs[0], "--wal-dir", logs[1])
-	wantRecover(t, 1, "report EMPTY-DIR --wal-dir "+logs[0], "report", dirs[1], "--wal-dir", logs[0])
+	wantRecover(t, 1, "then run etcdutl recover report "+dirs[1]+" --wal-dir "+logs[0]+" --member NAME",
+		"report", dirs[1], "--wal-dir", logs[0])
+}
+
+func TestRecoverWithoutCheckpoint(t *testing.T) {
+	dir := filepath.ToSlash(t.TempDir())
+	must(t, vfs.OS{}.MkdirAll(dir+"/member/snap"))
+	wantRecover(t, 1, "has no checkpoint, so it has no data", "report", dir, "--wal-dir", dir+"/wal", "--member", "a")
+}
+
+// mountedFS cannot rename its mount point, and fails all renames after a given number.
+type mountedFS struct {
+	vfs.OS
+	mount   string
+	renames int
+}
+
+func (m *mountedFS) Rename(from, to string) error {
+	m.renames--
+	if from == m.mount || to == m.mount || m.renames < 0 {
+		return errors.New("device or resource busy")
+	}
+	return m.OS.Rename(from, to)
+}
+
+// TestRecoverMountedRaftLog interrupts a recovery at each rename and resumes it, with --wal-dir as a mount point.
+func TestRecoverMountedRaftLog(t *testing.T) {
+	for renames, done := 0, false; !done; renames++ {
+		work := filepath.ToSlash(t.TempDir())
+		walDir := work + "/wal"
+		dir, _ := restored(t, snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20}), "--wal-dir", walDir,
+			"--name", "a", "--initial-advertise-peer-urls", "http://a:1",
+			"--initial-cluster", "a=http://a:1,b=http://b:1,c=http://c:1")
+		report := wantRecover(t, 0, `"revision": 21,`, "report", dir, "--wal-dir", walDir)
+		must(t, vfs.WriteFile(vfs.OS{}, work+"/a.json", []byte(report)))
+		wantRecover(t, 0, "", "plan", work+"/a.json", "-o", work+"/plan")
+		var output strings.Builder
+		apply := func(renames int) int {
+			return Run(Outside{
+				FS: &mountedFS{mount: walDir, renames: renames}, Clock: clock.Real{}, Getenv: noEnv,
+				Stdout: &output, Stderr: &output,
+				Dial: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no route") },
+			}, []string{"recover", "apply", work + "/plan", dir, "--wal-dir", walDir, "--yes"})
+		}
+		done = apply(renames) == 0
+		if rc := apply(math.MaxInt); rc != 0 {
+			t.Fatalf("resuming after %d renames: exit code %d, want 0; output:\n%s", renames, rc, &output)
+		}
+		wantRecover(t, exitNotNeeded, "No recovery is needed. Start a.", dir, "--wal-dir", walDir)
+		if kept, _ := filepath.Glob(walDir + "/member.before-*/*.wal"); len(kept) != 1 {
+			t.Errorf("after %d renames the old raft log is %q, want one file", renames, kept)
+		}
+	}
 }
 
 // TestRecoverEtcdWithoutRaftLog checks that the error names the command that can use etcd's database alone.
