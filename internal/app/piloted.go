@@ -100,7 +100,8 @@ func (p *piloted) Info() autopilot.Info {
 		Applied: s.Applied(), Members: r.machine.Members.All(), Leader: leader, LastTerm: lastTerm, LastIndex: lastIndex,
 		Ready: isClosed(s.Ready()), Admits: !p.m.awaitsAdmission() && p.m.Closed.Check(nil) == nil,
 		Auth: r.machine.Auth.View().Enabled(), Revision: r.machine.KV.PublishedRevision(),
-		Problem: p.problem(), BackedUp: p.m.Backups.HasSeenBackups(),
+		Replaying: !isClosed(s.Ready()) && s.Applied() < p.m.replica.Committed(),
+		Problem:   p.problem(), BackedUp: p.m.Backups.HasSeenBackups(),
 	}
 }
 

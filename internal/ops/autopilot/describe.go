@@ -28,9 +28,12 @@ func (s *survey) describe() *control.Status {
 	}
 	// The members are placed as the cluster sees them, because this peer may be empty.
 	view := &survey{self: live, list: s.list, responses: s.responses}
-	voters := 0
+	voters, moving := 0, ""
 	for _, m := range live.Members {
 		at := view.place(m)
+		if at.moved {
+			moving = "the new address of " + titleOf(m) + " is not registered yet"
+		}
 		if at.seat == "" {
 			out.Peers = append(out.Peers, s.describeUnlisted(m, live))
 		}
@@ -41,7 +44,7 @@ func (s *survey) describe() *control.Status {
 	out.Cluster, out.Generation = live.Cluster.String(), live.Lineage.Generation
 	admitting := s.statuses(func(st *status) bool { return st.Admits && st.sameCluster(&live.Identity) })
 	out.Open, out.FailureTolerance = s.isOpen(live) && len(admitting) > 0, live.Tolerance
-	problem := s.firstProblem(out.Peers, live, voters)
+	problem := cmp.Or(s.firstProblem(out.Peers, live, voters), moving)
 	switch {
 	case !out.Open:
 		out.Summary = "The cluster is not open yet: " + cmp.Or(live.Reason, problem) + "."
@@ -145,6 +148,9 @@ func describePeer(r response, live *status) control.Peer {
 	}
 	if m, ok := witness.member(st.Member); ok {
 		peer.Role = witness.roleOf(m)
+		if !st.Running && !m.IsLearner {
+			peer.Role = "voter" // The leader may be a copy of this member.
+		}
 	}
 	if st.Order != nil {
 		peer.Order = st.Order.Cluster.String()

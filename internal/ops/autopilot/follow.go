@@ -138,7 +138,7 @@ func (s *survey) reasonToStop() *Halt {
 				other.title(), other.history())}
 		case s.isTwin(other) && s.outranks(other, s.self):
 			return &Halt{Kind: yielding, witness: r.url, Err: fmt.Errorf("a data directory was copied, so %s runs as the "+
-				"same member, with a raft log that is no older", other.title())}
+				"same member, with data that is no older", other.title())}
 		case r.seated() && s.isOutnumberedBy(other, 0):
 			return &Halt{Kind: yielding, witness: r.url, Err: fmt.Errorf("it has the data of %s, but %s and most other "+
 				"peers have the data of %s. To use this data instead, empty the other peers",
@@ -175,21 +175,34 @@ func sameMember(a, b *status) bool {
 // isTwin reports whether another process runs as this peer's member.
 func (s *survey) isTwin(other *status) bool { return other.Running && sameMember(other, s.self) }
 
-// outranks reports whether the first of two processes with the same member should go on. The newer raft log decides,
-// as in an election, because the older one lacks entries that the member has acknowledged. If the logs are equal, a
-// listed machine comes first, and then the one at the registered address.
+// outranks reports whether the first of two processes with the same member should go on. At most one of them does.
+//
+// The newer data must go on, because the older one lacks entries that the member has acknowledged. Unlike in an
+// election, a later term does not show which one that is: abandoned originals can elect a leader among themselves.
 func (s *survey) outranks(a, b *status) bool {
-	rank := func(st *status) []uint64 {
-		listed, registered := uint64(0), uint64(0)
-		if slices.Contains(s.list, st.Address) {
-			listed = 1
-		}
-		if m, _ := st.member(st.Member); s.respondsAt(st, m.PeerURLs) {
-			registered = 1
-		}
-		return []uint64{uint64(st.LastTerm), uint64(st.LastIndex), listed, registered, uint64(st.Run)}
+	listed := func(st *status) bool { return slices.Contains(s.list, st.Address) }
+	established := func(st *status) bool { return listed(st) && st.Ready && st.hasLeader() }
+	registered := func(st *status) bool {
+		m, _ := st.member(st.Member)
+		return s.respondsAt(st, m.PeerURLs)
 	}
-	return slices.Compare(rank(a), rank(b)) > 0
+	switch {
+	case listed(a) != listed(b) && (established(a) || established(b)):
+		return listed(a) // A quorum has accepted it as current.
+	case a.LastTerm == b.LastTerm && a.LastIndex != b.LastIndex:
+		return a.LastIndex > b.LastIndex // The shorter log is a prefix of the longer one.
+	case a.LastTerm != b.LastTerm && (a.Replaying || b.Replaying):
+		return false // The revisions cannot be compared yet.
+	case a.LastTerm != b.LastTerm && a.Revision != b.Revision:
+		return a.Revision > b.Revision
+	case listed(a) != listed(b):
+		return listed(a)
+	case a.LastTerm != b.LastTerm:
+		return a.LastTerm > b.LastTerm
+	case registered(a) != registered(b):
+		return registered(a)
+	}
+	return a.Run > b.Run
 }
 
 // isOutnumberedBy reports whether a majority of the peers belongs to another open cluster, the given peer's. This

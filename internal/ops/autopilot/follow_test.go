@@ -139,7 +139,8 @@ func TestReasonToStop(t *testing.T) {
 	copyOf := func(id base.MemberID) func(*status) { return func(st *status) { st.Member = id } }
 	newer := func(st *status) { st.LastIndex = 7 }
 	laterTerm := func(st *status) { st.LastTerm = 2 }
-	replaying := func(st *status) { st.Ready = false }
+	replaying := func(st *status) { st.Ready, st.Replaying = false, true }
+	moreWrites := func(st *status) { st.Revision = 7 }
 	for _, c := range []struct {
 		name, picture string
 		edit          edit
@@ -155,10 +156,13 @@ func TestReasonToStop(t *testing.T) {
 		{"this is the original", "fLf", on("c", copyOf(1)), ""},
 		{"the copy has newer data", "fLf", on("a", copyOf(3), newer), ""},
 		{"the original has older data", "fLf", on("c", copyOf(1), newer), "runs as the same member"},
-		{"it has yet to replay its log", "fLf", all(on("c", copyOf(1), newer), on("a", replaying)), "the same member"},
+		{"it has yet to replay its log", "fLf", all(on("c", copyOf(1), laterTerm), on("a", replaying)), ""},
+		{"the later term has fewer writes", "fLf", all(on("c", copyOf(1), laterTerm), on("a", moreWrites)), ""},
 		{"its log is longer but of an earlier term", "fLf", all(on("c", copyOf(1), laterTerm), on("a", newer)), "the same"},
 		{"the member has moved here", "fLf|f", on("a", copyOf(4)), ""},
-		{"the unlisted original is newer", "fLf|f", all(on("a", copyOf(4)), on("d", newer)), "the same member"},
+		{"the unlisted original is newer", "dLf|f", all(on("a", copyOf(4)), on("d", newer)), "the same member"},
+		{"a quorum has accepted the copy", "fLf|f", all(on("a", copyOf(4)), on("d", newer)), ""},
+		{"the unlisted original has only a later term", "dLf|f", all(on("a", copyOf(4)), on("d", laterTerm)), ""},
 		{"another cluster has most peers", "XLf", nil, "most other peers have the data of cluster 1"},
 		{"that cluster never opened", "XLf", on("bc", closed), ""},
 		{"that cluster was replaced", "XLf", on("bc", outdated), ""},

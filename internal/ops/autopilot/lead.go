@@ -308,7 +308,8 @@ func (r *roster) freeLearnerSlot(joiner *status) (*Change, string) {
 			return r.remove(m, fmt.Sprintf("it is silent, and %s wants to join", joiner.title()))
 		}
 	}
-	return nil, fmt.Sprintf("%s joins once %s is no longer a learner, because --max-learners is %d",
+	return nil, fmt.Sprintf("%s joins once %s is no longer a learner, because --max-learners is %d; "+
+		"if that learner is not needed, remove it with etcdctl member remove",
 		joiner.title(), titleOf(learners[0].Member), r.maxLearners)
 }
 

@@ -250,7 +250,9 @@ func (p *Pilot) stopIfDue(s *survey) bool {
 	}
 	halt := s.reasonToStop()
 	if halt == nil {
-		p.vetted.Store(true)
+		if !slices.ContainsFunc(s.statuses(s.isTwin), func(twin *status) bool { return !s.outranks(s.self, twin) }) {
+			p.vetted.Store(true)
+		}
 		return false
 	}
 	p.stopMember()
@@ -404,7 +406,7 @@ func (p *Pilot) stopMember() {
 	}
 	p.member.Stop()
 	info := p.self().Info
-	info.Leader, info.Ready, info.Admits = 0, false, false
+	info.Leader, info.Ready, info.Admits, info.Replaying = 0, false, false, false
 	p.member = nil
 	p.mu.Lock()
 	p.mu.member, p.mu.status.Info, p.mu.status.State = nil, info, control.Waiting

@@ -65,6 +65,8 @@ type Info struct {
 	// LastTerm and LastIndex identify the last entry of the member's raft log.
 	LastTerm  base.Term  `json:"last_term,omitzero"`
 	LastIndex base.Index `json:"last_index,omitzero"`
+	// Replaying means that the member has yet to apply entries that it knows to be committed, and is not Ready.
+	Replaying bool `json:"replaying,omitempty"`
 	// Revision is the revision of the keys as far as the member has applied the log, or 0 if it has stopped.
 	Revision int64 `json:"revision,omitzero"`
 	// Ready means that the member has applied an entry of its own since it started, and so has caught up once.
@@ -249,7 +251,8 @@ type placement struct {
 	// detour is a URL at which the member responds, if it responds at none of its registered URLs. That is its seat
 	// if it has moved, but a member that is no longer listed must stay reachable too, until it is removed.
 	detour string
-	// twice means that two processes run with the member's ID, because a disk was copied.
+	// twice means that a second process has the member's ID, because a disk was copied. The other fields describe the one
+	// that goes on. A second one that has stopped and is not listed does not count.
 	twice bool
 }
 
@@ -262,11 +265,18 @@ func (s *survey) place(m membership.Member) placement {
 		}
 	}
 	found := s.fellows(func(st *status) bool { return st.Member == m.ID })
-	if len(found) != 1 {
-		p.twice = len(found) > 1
+	if len(found) == 0 {
 		return p
 	}
 	p.status = found[0]
+	for _, st := range found[1:] {
+		if st.Running && !p.status.Running || st.Running == p.status.Running && s.outranks(st, p.status) {
+			p.status = st
+		}
+	}
+	p.twice = slices.ContainsFunc(found, func(st *status) bool {
+		return st != p.status && (st.Running || slices.Contains(s.list, st.Address))
+	})
 	seated, atRegistered := false, false
 	for _, r := range s.responses {
 		if r.status == nil || r.status.Run != p.status.Run {
