@@ -637,6 +637,15 @@ func TestAutopilotMemberWithData(t *testing.T) {
 			f.waits(decisionTime, m[1], "Where the data is not wanted")
 			f.rejects(m[1].recoverCluster, "Where the data is not wanted")
 		}},
+		{"the only listed voter has lost its disk", fleetFlags{size: 3, permit: true}, func(f *fleet, m []*machine) {
+			f.create()
+			f.wipe(m[2])
+			f.relist([]*machine{m[2], f.addMachine(), f.addMachine()})
+			f.tell(f.all()...)
+			f.powerOn(f.listed...)
+			f.waits(decisionTime, m[2], "expects m2")
+			f.rejects(m[2].initEmpty, "belongs to a cluster that has a leader")
+		}},
 		{"an older copy is listed in its place", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
 			f.create()
 			stale := f.addMachine()

@@ -60,6 +60,11 @@ func (s *survey) survivors() ([]*status, *control.Error) {
 	if err := s.checkAllRespond(); err != nil {
 		return nil, err
 	}
+	if sought := s.statuses(func(st *status) bool { return st.Seeker != "" }); len(sought) > 0 {
+		return nil, notYet("%s belongs to a cluster that has a leader and expects %s to join, but is not in --peers. "+
+			"Add it, and replace the machines in several steps, so that each list keeps a voter with its data",
+			address(sought[0].Seeker), sought[0].title())
+	}
 	var holders []*status
 	for _, r := range s.listed() {
 		if r.status.Misconfigured != "" {

@@ -140,9 +140,10 @@ func (s *survey) reasonToStop() *Halt {
 			return &Halt{Kind: yielding, witness: r.url, Err: fmt.Errorf("a data directory was copied, so %s runs as the "+
 				"same member, with data that is no older", other.title())}
 		case r.seated() && s.isOutnumberedBy(other, 0):
-			return &Halt{Kind: yielding, witness: r.url, Err: fmt.Errorf("it has the data of %s, but %s and most other "+
-				"peers have the data of %s. To use this data instead, empty the other peers",
-				s.self.history(), other.title(), other.history())}
+			err := fmt.Errorf("it has the data of %s, but %s and most other peers have the data of %s. "+
+				"Check --peers first. To use this data instead, empty the other peers",
+				s.self.history(), other.title(), other.history())
+			return &Halt{Kind: yielding, witness: r.url, outnumbered: true, Err: err}
 		}
 	}
 	return nil
@@ -151,6 +152,9 @@ func (s *survey) reasonToStop() *Halt {
 // mayResume reports whether a member has stopped in favor of a peer that now shows that there is no need. A peer that
 // does not respond may well be running.
 func (s *survey) mayResume(halt *Halt) bool {
+	if halt.is(yielding) && halt.outnumbered && !slices.Contains(s.list, halt.witness) {
+		return true // The list has changed, and the first survey of the member checks the new one.
+	}
 	silent := 0
 	for _, r := range s.listed() {
 		if r.status == nil {

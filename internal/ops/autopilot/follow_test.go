@@ -201,6 +201,15 @@ func TestMayResume(t *testing.T) {
 	}
 }
 
+func TestResumeAfterCorrectedList(t *testing.T) {
+	for _, outnumbered := range []bool{false, true} {
+		halt := &Halt{Kind: yielding, witness: "http://elsewhere:2380", outnumbered: outnumbered}
+		if got := surveyOf("d..").mayResume(halt); got != outnumbered {
+			t.Errorf("with an unlisted witness and outnumbered = %v, mayResume = %v, want the same", outnumbered, got)
+		}
+	}
+}
+
 func TestForgotten(t *testing.T) {
 	forgets := func(st *status) { st.Members = st.Members[1:] }
 	wantText(t, "an unknown member", edited("dLf", on("b", forgets)).forgotten(), "has never heard of this member")

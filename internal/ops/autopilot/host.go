@@ -106,7 +106,8 @@ type Halt struct {
 	Kind HaltKind
 	Err  error
 
-	witness string // the URL of the peer that a member is yielding to
+	witness     string // the URL of the peer that a member is yielding to
+	outnumbered bool   // it yields because of the listed majority, not because of a copy
 }
 
 func (h *Halt) Error() string { return h.Err.Error() }

@@ -1,15 +1,19 @@
 package autopilot
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -41,11 +45,35 @@ func (p *Pilot) PeerHandler() http.Handler {
 			http.Error(w, "Method Not Allowed", http.StatusMethodNotAllowed)
 			return
 		}
+		p.noteSeeker(r.URL.Query())
 		st, m := p.selfAndMember()
 		asker, err := strconv.ParseUint(r.URL.Query().Get("member"), 16, 64)
 		st.AskerRemoved = err == nil && m != nil && m.IsRemoved(base.MemberID(asker))
 		writeJSON(w, http.StatusOK, st)
 	})
+}
+
+// seekerQuery returns the parameters with which a member of a running cluster introduces itself, or nil if this peer is
+// no such member.
+func (st *status) seekerQuery() url.Values {
+	if !st.hasLeader() || st.Closed {
+		return nil
+	}
+	own, _ := st.member(st.Member)
+	return url.Values{"serving": {cmp.Or(st.Address, strings.Join(own.PeerURLs, ","))}, "token": {st.Token}}
+}
+
+// noteSeeker records a request from a running cluster that this peer cannot see, because the sender is not listed.
+func (p *Pilot) noteSeeker(query url.Values) {
+	seeker := query.Get("serving")
+	if seeker == "" || query.Get("token") != p.token {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !slices.Contains(p.mu.list, seeker) {
+		p.mu.seeker, p.mu.soughtAt = fmt.Sprintf("%.200s", seeker), p.cfg.Clock.Now()
+	}
 }
 
 func writeJSON(w http.ResponseWriter, code int, v any) {
@@ -73,6 +101,8 @@ func (p *Pilot) ask(ctx context.Context) *survey {
 	if self.Empty {
 		asker = self.Run
 	}
+	query := url.Values{"member": {asker.String()}}
+	maps.Copy(query, self.seekerQuery())
 	s.responses = make([]response, len(urls))
 	var wg sync.WaitGroup
 	for i, url := range urls {
@@ -82,7 +112,7 @@ func (p *Pilot) ask(ctx context.Context) *survey {
 			r.status, r.state, r.problem = self, "", "" // Behind NAT, a machine may be unable to reach its own address.
 			continue
 		}
-		wg.Go(func() { p.cfg.Guard.Run("ask a peer", func() { p.askOne(ctx, r, asker) }) })
+		wg.Go(func() { p.cfg.Guard.Run("ask a peer", func() { p.askOne(ctx, r, query.Encode()) }) })
 	}
 	wg.Wait()
 
@@ -127,10 +157,10 @@ func unlistedURLs(list, known []string, peers ...*status) []string {
 }
 
 // askOne fills in a response.
-func (p *Pilot) askOne(ctx context.Context, r *response, asker base.MemberID) {
+func (p *Pilot) askOne(ctx context.Context, r *response, query string) {
 	ctx, cancel := p.life.WithTimeout(ctx, p.cfg.Timeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.url+PeerPath+"?member="+asker.String(), nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.url+PeerPath+"?"+query, nil)
 	if err != nil {
 		return
 	}

@@ -87,6 +87,9 @@ type Pilot struct {
 		actions map[Action]int64
 		// reconnectAt is when the connections to the peers are next closed.
 		reconnectAt time.Time
+		// seeker is the status.Seeker that was last heard from, at soughtAt.
+		seeker   string
+		soughtAt time.Time
 	}
 }
 
@@ -446,6 +449,9 @@ func (p *Pilot) selfAndMember() (*status, Member) {
 	p.mu.Lock()
 	st, m := p.mu.status, p.mu.member
 	st.Closed = p.closed.Load()
+	if p.cfg.Clock.Now().Sub(p.mu.soughtAt) < settleTime {
+		st.Seeker = p.mu.seeker
+	}
 	p.mu.Unlock()
 	if m != nil {
 		former, ancestors := st.Former, st.Ancestors

@@ -276,7 +276,7 @@ func (p *Pilot) steerMember(ctx context.Context, s *survey) {
 		}
 		p.report(control.Waiting, reason)
 	case !s.self.Ready:
-		p.report(control.Waiting, "this member is catching up")
+		p.report(control.Waiting, cmp.Or(s.self.Problem, "this member is catching up"))
 	case !p.member.Info().Admits:
 		p.hurry = p.timers.held("not admitting") < settleTime
 		p.report(control.Waiting, cmp.Or(s.self.Problem, "this member is about to let clients in"))

@@ -113,6 +113,9 @@ type status struct {
 	Misconfigured string `json:"misconfigured,omitempty"`
 	// AskerRemoved means that the member that asked for this status was removed from the peer's cluster.
 	AskerRemoved bool `json:"asker_removed,omitempty"`
+	// Seeker is the URL of an unlisted member of a running cluster that has recently asked for this status. That cluster
+	// takes the peer for one of its machines.
+	Seeker string `json:"seeker,omitempty"`
 	// Tolerance is how many more voters the cluster can lose. Only a leader sets it.
 	Tolerance int `json:"tolerance,omitzero"`
 	// Report describes the peer's data. It is present while the cluster needs a recovery.
