@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -224,6 +225,17 @@ func (c *Config) checkAutopilot() error {
 	return nil
 }
 
+// checkRaftLogInside rejects a separate raft log under --peers. The data directory must have its final value.
+func (c *Config) checkRaftLogInside() error {
+	inside := path.Join(c.DataDir, "member", "wal")
+	if c.WALDir == "" || path.Clean(c.WALDir) == inside {
+		return nil
+	}
+	return fmt.Errorf("--wal-dir cannot be used with --peers, because autopilot treats a member's disk as either "+
+		"present or lost, and two volumes can be lost separately; stop the member, move any *.wal files from %s "+
+		"to %s and remove --wal-dir, or keep it, remove --peers and manage the members by hand", c.WALDir, inside)
+}
+
 func (c *Config) checkWithoutAutopilot() error {
 	var name string
 	switch a := c.Autopilot; {
@@ -251,6 +263,9 @@ func (p *parser) deriveForAutopilot() error {
 		return err
 	}
 	if err := p.nameAfterHost(); err != nil {
+		return err
+	}
+	if err := c.NameVariables(c.checkRaftLogInside(), "peers", "wal-dir"); err != nil {
 		return err
 	}
 	for _, name := range []string{"initial-cluster", "initial-cluster-state"} {

@@ -74,6 +74,7 @@ func TestAutopilotRejections(t *testing.T) {
 		"--peers http://a:1,http://b:1,http://c:2":                "set --listen-peer-urls",
 		"--peers http://a:1,http://b:1,https://c:1":               "set --listen-peer-urls",
 		loopbackPeers:                                             "several members on this machine",
+		threePeers + "--wal-dir w":                                "from w to default.etcd/member/wal",
 		threePeers + "--discovery-srv x":                          "remove the --discovery flags",
 		threePeers + "--force-new-cluster":                        "etcdctl cluster recover",
 		threePeers + "--max-learners 0":                           "--max-learners must be",
@@ -175,4 +176,8 @@ func TestCertsDirRejectsPlainPeers(t *testing.T) {
 			t.Errorf("ParsePeers(%q) with --certs-dir returns %v, want success = %v", text, err, ok)
 		}
 	}
+}
+
+func TestPeersAllowTheDefaultWALDir(t *testing.T) {
+	ok(t, threePeers+"--data-dir d --wal-dir ./d/member/wal/", nil, "")
 }

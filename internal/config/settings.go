@@ -95,7 +95,7 @@ func memberSettings(c *Config) []setting {
 		{name: "data-dir", group: g, option: text(&c.DataDir), shown: "${name}.etcd",
 			help: "Directory in which the member stores its data."},
 		{name: "wal-dir", group: g, option: text(&c.WALDir),
-			help: "Separate directory for the raft log, for example on a faster disk."},
+			help: "Separate directory for the raft log, for example on a faster disk. Cannot be used with --peers."},
 		{name: "snapshot-count", group: g, option: unsigned(&c.Raft.SnapshotCount, 64),
 			help: "Number of applied raft entries between checkpoints."},
 		{name: "snapshot-catchup-entries", group: g, option: unsigned(&c.Raft.SnapshotCatchUpEntries, 64),

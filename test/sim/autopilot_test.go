@@ -509,7 +509,7 @@ func (f *fleet) snapshot() (file []byte) {
 // TestAutopilotMemberWithData covers what a member can find out about its own files.
 func TestAutopilotMemberWithData(t *testing.T) {
 	runFleetScenarios(t, []fleetScenario{
-		{"removed twice", fleetFlags{size: 3, walDir: true}, func(f *fleet, m []*machine) {
+		{"removed twice", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
 			f.create()
 			for range 2 {
 				f.remove(m[2], m[0])
@@ -547,30 +547,18 @@ func TestAutopilotMemberWithData(t *testing.T) {
 			f.healsWithoutLoss()
 			f.hasSetAside(m[2], datadir.AsidePrefix)
 		}},
-		{"one of two volumes is lost", fleetFlags{size: 3, walDir: true}, func(f *fleet, m []*machine) {
+		{"its raft log was left in --wal-dir", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
 			f.create()
-			for _, dir := range []string{dataDir, mountedWAL} {
-				f.checkpoint(m[2])
-				f.removeDir(m[2], dir)
-				f.powerOn(m[2])
-				f.waits(decisionTime, m[2], "mount the right one and restart the member")
-				f.settle()
-				f.healsWithoutLoss()
-			}
-		}},
-		{"it is needed for a quorum, but cannot run", fleetFlags{size: 3, walDir: true}, func(f *fleet, m []*machine) {
-			f.create()
-			f.stopWriting()
 			f.checkpoint(m[2])
-			f.removeDir(m[2], dataDir)
-			f.wipe(m[1])
-			f.settle()
+			f.tamper(m[2], "its log is away", func() { must(f.t, m[2].disk.Rename(m[2].dirs().WAL, "elsewhere")) })
+			f.powerOn(m[2])
+			f.waits(decisionTime, m[2], "If the member has run with --wal-dir")
+			f.tamper(m[2], "its log is back", func() { must(f.t, m[2].disk.Rename("elsewhere", m[2].dirs().WAL)) })
+			f.powerOn(m[2])
 			f.healsWithoutLoss()
-		}},
-		{"its keyring is lost", fleetFlags{size: 1, walDir: true, encrypted: true}, func(f *fleet, m []*machine) {
-			f.create()
-			f.removeDir(m[0], dataDir)
-			f.settle()
+			if kept := m[2].self().Kept; len(kept) != 0 {
+				f.t.Errorf("%s has set %v aside, want nothing", m[2].name, kept)
+			}
 		}},
 		{"damaged raft log", fleetFlags{size: 3, encrypted: true}, func(f *fleet, m []*machine) {
 			f.create()
@@ -685,8 +673,6 @@ func TestAutopilotMemberWithData(t *testing.T) {
 // TestAutopilotWithoutLeader covers the decisions that the flags permit.
 func TestAutopilotWithoutLeader(t *testing.T) {
 	automatic := fleetFlags{size: 3, permit: true, recoverAfter: shortRecoverAfter}
-	twoVolumes := automatic
-	twoVolumes.walDir = true
 	backedUp := automatic
 	backedUp.backups, backedUp.backupKey, backedUp.identity = true, true, true
 	const tooLong = shortRecoverAfter + decisionTime
@@ -726,17 +712,16 @@ func TestAutopilotWithoutLeader(t *testing.T) {
 			f.healsWithoutLoss()
 			f.beganWith(base.ReasonBackupRestore)
 		}},
-		{"the newest data has no raft log", twoVolumes, func(f *fleet, m []*machine) {
+		{"the newest data has no raft log", automatic, func(f *fleet, m []*machine) {
 			f.create()
 			f.powerOff(m[0])
 			f.await("a write that m0 lacks", func() bool { return m[2].write("newest") })
 			f.stopWriting()
 			f.shutDown(m[2]) // Its last checkpoint has all writes.
-			f.removeDir(m[2], mountedWAL)
+			f.removeDir(m[2], m[2].dirs().WAL)
 			f.wipe(m[1])
 			f.calm()
-			f.waits(tooLong, m[0], "may hold the latest writes")
-			f.rejects(m[0].recoverCluster, "use etcdutl recover")
+			f.waits(tooLong, m[0], "it has data, but no raft log")
 		}},
 		{"more voters than peers", automatic, func(f *fleet, m []*machine) {
 			f.create()

@@ -73,24 +73,22 @@ var procedures = []procedure{
 func TestAutopilotPowerCuts(t *testing.T) {
 	skipIfShort(t)
 	for i, p := range procedures {
-		for _, walDir := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s, wal-dir %v", p.name, walDir), func(t *testing.T) {
-				flags := fleetFlags{size: 3, backups: p.backups, walDir: walDir}
-				if *cutStride > 0 {
-					for n := 1 + i%*cutStride; p.cut(t, flags, n, nthOperation(n)); {
-						n += *cutStride
-					}
-					return
+		t.Run(p.name, func(t *testing.T) {
+			flags := fleetFlags{size: 3, backups: p.backups}
+			if *cutStride > 0 {
+				for n := 1 + i%*cutStride; p.cut(t, flags, n, nthOperation(n)); {
+					n += *cutStride
 				}
-				p.cut(t, flags, i, nthOperation(25+3*i))
-				if p.keeps {
-					p.cut(t, flags, i+1, afterMove(datadir.AsidePrefix+"*"))
-				}
-				if p.name == "recover" || p.name == "restore" {
-					p.cut(t, flags, i+2, afterMove("member"))
-				}
-			})
-		}
+				return
+			}
+			p.cut(t, flags, i, nthOperation(25+3*i))
+			if p.keeps {
+				p.cut(t, flags, i+1, afterMove(datadir.AsidePrefix+"*"))
+			}
+			if p.name == "recover" || p.name == "restore" {
+				p.cut(t, flags, i+2, afterMove("member"))
+			}
+		})
 	}
 }
 

@@ -63,7 +63,7 @@ func fleetFlagsOf(seed uint64) fleetFlags {
 	half := func() bool { return rng.IntN(2) == 0 }
 	flags := fleetFlags{
 		size:   []int{1, 3, 5, 3, 3, 5}[seed%6],
-		permit: half(), backups: half(), encrypted: half(), walDir: half(), fixedURLs: half(),
+		permit: half(), backups: half(), encrypted: half(), fixedURLs: half(),
 	}
 	flags.backupKey = half() && flags.backups
 	flags.identity = half() && flags.backupKey
@@ -232,14 +232,10 @@ func (f *fleet) cutSoon() {
 	})
 }
 
-// damageOne damages a raft log, or removes one of the two volumes of a machine with --wal-dir.
+// damageOne damages a raft log.
 func (f *fleet) damageOne() {
 	m := f.one()
-	if f.walDir && f.rng.IntN(2) == 0 {
-		f.removeDir(m, pick(f.rng, []string{dataDir, mountedWAL}))
-	} else {
-		f.damageLog(m)
-	}
+	f.damageLog(m)
 	f.mostlyPowerOn(m)
 }
 

@@ -46,7 +46,6 @@ type fleetFlags struct {
 	backupKey    bool          // --backup-key
 	identity     bool          // --backup-identity
 	encrypted    bool          // --encryption-key
-	walDir       bool          // --wal-dir
 	fixedURLs    bool          // the advertised URLs are given instead of derived
 }
 
@@ -130,9 +129,6 @@ func (f *fleet) addMachine() *machine {
 	if f.encrypted {
 		m.addKey()
 	}
-	if f.walDir {
-		m.walDir = mountedWAL
-	}
 	must(f.t, m.settings.MkdirAll(settingsDir))
 	must(f.t, vfs.WriteFile(m.settings, settingsDir+memberKeyFile, f.memberKey))
 	must(f.t, vfs.WriteFile(m.settings, settingsDir+restoreKeyFile, f.restoreKey))
@@ -181,7 +177,7 @@ func (f *fleet) story(n int) string {
 
 func (m *machine) config() config.Config {
 	f, cfg := m.f, config.Default()
-	cfg.Name, cfg.DataDir, cfg.WALDir = m.name, dataDir, m.walDir
+	cfg.Name, cfg.DataDir = m.name, dataDir
 	cfg.Raft.SnapshotCount, cfg.Raft.SnapshotCatchUpEntries = 60, catchUpEntries
 	cfg.Raft.HeartbeatMs = 200 // Heartbeats take most of the CPU time of a history.
 	cfg.Encryption.Key = m.keys

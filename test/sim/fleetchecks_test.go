@@ -343,9 +343,6 @@ func (m *machine) keptClusters(disk *memfs.Mem) (kept []base.ClusterID) {
 	names, _ := disk.List(dataDir) // An empty disk has no such directory.
 	for _, name := range names {
 		logDir := path.Join(dataDir, name, "wal")
-		if m.walDir != "" {
-			logDir = path.Join(m.walDir, name)
-		}
 		if strings.HasPrefix(name, datadir.AsidePrefix) || strings.HasPrefix(name, datadir.ReplacedPrefix) {
 			kept = append(kept, clusterOfLog(disk, logDir))
 		}

@@ -14,7 +14,7 @@ import (
 // The methods in this file change a fleet's disks, addresses and lists. Those that change a disk or an address leave
 // the machine switched off.
 
-func (m *machine) dirs() datadir.Dirs { return datadir.Of(dataDir, m.walDir) }
+func (m *machine) dirs() datadir.Dirs { return datadir.Of(dataDir, "") }
 
 // mount replaces the machine's volume, and returns the previous one.
 func (m *machine) mount(v *dataVolume) (previous *dataVolume) {

@@ -179,8 +179,8 @@ func (f *fleet) reasons() (reasons []string) {
 }
 
 var (
-	// A peer that cannot use its files names the directories to move, and other peers quote it.
-	moveAdvice = regexp.MustCompile(`move (\S+)(?: and (\S+))? away`)
+	// A peer that cannot use its files names the directory to move, and other peers quote it.
+	moveAdvice = regexp.MustCompile(`move (\S+) away`)
 	quotedPeer = regexp.MustCompile(`(m\d+) \(\S+\) has files that it cannot use`)
 )
 
@@ -215,9 +215,7 @@ func (f *fleet) follow(m *machine, reason string) bool {
 	case says("so that each list keeps a voter"):
 		f.listLeader()
 	case dirs != nil && !quotedPeer.MatchString(reason):
-		for _, dir := range slices.DeleteFunc(dirs[1:], func(dir string) bool { return dir == "" }) {
-			f.removeDir(m, strings.TrimSuffix(dir, "/*"))
-		}
+		f.removeDir(m, dirs[1])
 	default:
 		return false
 	}

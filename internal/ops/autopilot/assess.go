@@ -75,9 +75,6 @@ func (s *survey) survivors() ([]*status, *control.Error) {
 		}
 	}
 	for i, st := range holders {
-		if st.Unpaired {
-			return nil, rejected("%s has files that it cannot use: %s", st.title(), st.Reason)
-		}
 		if st.Cluster == 0 {
 			return nil, notYet("%s has files that it cannot use: %s", st.title(), st.Reason)
 		}

@@ -44,27 +44,17 @@ type record struct {
 	Replaced string `json:"replaced,omitempty"`
 	// Address is the listed URL at which the member last found itself.
 	Address string `json:"address,omitempty"`
-	// Aside is the name under which the files are being set aside. It is stored before the first file moves, and
-	// cleared after the last.
-	Aside string `json:"aside,omitempty"`
 }
 
-// disk is the data directory of a member that is not running. Every change is made in steps that the resume method
-// completes after a crash.
+// disk is the data directory of a member that is not running. Every change is either one rename, or is made in
+// steps that the resume method completes after a crash.
 type disk struct {
 	fs   vfs.FS
 	dirs datadir.Dirs
 }
 
-// building returns the directories in which the first member of a new cluster is built. A separate raft log is built
-// in a subdirectory, because its own directory may be a mount point.
-func (d disk) building() datadir.Dirs {
-	b := d.dirs.WithSuffix(datadir.FoundingSuffix)
-	if !d.dirs.WALInside() {
-		b.WAL = path.Join(d.dirs.WAL, path.Base(b.Member))
-	}
-	return b
-}
+// building returns the directories in which the first member of a new cluster is built.
+func (d disk) building() datadir.Dirs { return d.dirs.WithSuffix(datadir.FoundingSuffix) }
 
 func (d disk) uploadFile() string { return path.Join(d.dirs.Data, datadir.UploadName) }
 
@@ -80,15 +70,11 @@ func (d disk) list(dir string) ([]string, error) {
 // isEmpty reports whether the directories certainly hold no data. It knows the few files that exist before a raft log
 // does, and takes everything else for data.
 func (d disk) isEmpty() (bool, error) {
-	if err := errors.Join(d.dirs.CheckFinished(d.fs), d.dirs.CheckWALDir(d.fs)); err != nil {
+	if err := d.dirs.CheckFinished(d.fs); err != nil {
 		return false, err
 	}
 	hasState, err := d.hasState()
-	if err != nil || hasState {
-		return false, err
-	}
-	hasLog, err := d.contains(d.dirs.WAL, isRaftLogFile)
-	return !hasLog && err == nil, err
+	return !hasState && err == nil, err
 }
 
 // contains reports whether a directory has an entry that matches.
@@ -111,7 +97,7 @@ func (d disk) hasState() (bool, error) {
 	}{
 		{d.dirs.Member, isOther},
 		{d.dirs.Checkpoints, isNotGuard},
-		{path.Join(d.dirs.Member, "wal"), isRaftLogFile},
+		{d.dirs.WAL, isRaftLogFile},
 	} {
 		found, err := d.contains(check.dir, check.isData)
 		if err != nil || found {
@@ -154,22 +140,16 @@ func (d disk) identity() Identity {
 	return id
 }
 
-// checkPair returns an error if the raft log has its own directory, and does not belong to the data directory. A member
-// could start from a complete log alone, but nothing would show whether that log is an old copy.
-func (d disk) checkPair() error {
-	hasState, stateErr := d.hasState()
-	hasLog, logErr := d.contains(d.dirs.WAL, isRaftLogFile)
-	rec, recordErr := d.read(d.dirs.Member)
-	switch {
-	case d.dirs.WALInside() || stateErr != nil || logErr != nil:
-	case hasState && !hasLog:
-		return fmt.Errorf("%s holds data, but %s holds no raft log", d.dirs.Member, d.dirs.WAL)
-	case hasLog && !hasState && errors.Is(recordErr, fs.ErrNotExist): // A joining member has only its record at first.
-		return fmt.Errorf("%s holds a raft log, but %s holds no data", d.dirs.WAL, d.dirs.Member)
-	case recordErr == nil && differ(rec.Member, d.identity().Member):
-		return fmt.Errorf("%s and the raft log in %s belong to different members", d.dirs.Member, d.dirs.WAL)
+// checkRaftLog returns an error if a member that has data has no raft log. That is what remains if --wal-dir is dropped
+// and the log is not moved, so the files must stay where they are until a person has looked at them.
+func (d disk) checkRaftLog() error {
+	hasLog, err := d.contains(d.dirs.WAL, isRaftLogFile)
+	if err != nil || hasLog || d.dirs.Fenced(d.fs) { // The member completes an interrupted conversion by itself.
+		return err
 	}
-	return nil
+	return fmt.Errorf("it has data, but no raft log. If the member has run with --wal-dir, stop it, move the *.wal "+
+		"files from there to %s, and start it again. If the log is lost and the other members have the data, "+
+		"move %s away", d.dirs.WAL, d.dirs.Member)
 }
 
 func (d disk) mark() wal.Mark {
@@ -197,9 +177,6 @@ func (d disk) read(member string) (rec record, err error) {
 	b, err := vfs.ReadFile(d.fs, path.Join(member, recordName), maxRecordBytes)
 	if err == nil {
 		err = json.Unmarshal(b, &rec)
-	}
-	if err == nil && rec.Aside != "" && (rec.Aside != path.Base(rec.Aside) || !isAside(rec.Aside)) {
-		err = fmt.Errorf("%q is not a name for files that are set aside", rec.Aside)
 	}
 	return rec, err
 }
@@ -263,28 +240,25 @@ func (d disk) kept() []string {
 
 // checkDamageLimit returns an error if too many damaged directories were set aside within the last day.
 func (d disk) checkDamageLimit(now time.Time) error {
-	recent := map[string]bool{} // A separate raft log has a second directory of the same name.
+	recent := 0
 	for _, dir := range d.dirs.Replaced(d.fs) {
 		stamp, _, _ := strings.Cut(strings.TrimPrefix(path.Base(dir), datadir.ReplacedPrefix), "-")
 		at, err := time.Parse(stampLayout, stamp)
 		if err == nil && now.Sub(at) < 24*time.Hour {
-			recent[path.Base(dir)] = true
+			recent++
 		}
 	}
-	if len(recent) >= maxDamagedPerDay {
-		return fmt.Errorf("damaged files were already replaced %d times within a day; replace the disk", len(recent))
+	if recent >= maxDamagedPerDay {
+		return fmt.Errorf("damaged files were already replaced %d times within a day; replace the disk", recent)
 	}
 	return nil
 }
 
-// setAside empties the directories, and returns where the files are now. It returns "" if they held nothing.
+// setAside renames the member's directory, and returns where the files are now. It returns "" if they held nothing.
 //
 // Only an operator deletes these copies. A cluster that has gone on without a member usually has all of that member's
 // writes, but not if most of its disks were rolled back, and nothing here can tell the two cases apart.
 func (d disk) setAside(why departure, now time.Time) (string, error) {
-	if err := d.makeDir(d.dirs.Member); err != nil { // Only the raft log may be left.
-		return "", err
-	}
 	lock, err := d.fs.Lock(path.Join(d.dirs.Member, lockName))
 	if err != nil {
 		return "", err
@@ -300,79 +274,30 @@ func (d disk) setAside(why departure, now time.Time) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// A closed cluster must stay closed if the files run again, after a crash or because an operator moves them back.
-	rec, err := d.load()
-	if err != nil {
-		return "", err
-	}
 	first := prefix + now.UTC().Format(stampLayout)
-	rec.Aside = first
-	for n := 2; slices.Contains(names, rec.Aside); n++ { // The clock may have been set back.
-		rec.Aside = fmt.Sprintf("%s-%d", first, n)
+	name := first
+	for n := 2; slices.Contains(names, name); n++ { // The clock may have been set back.
+		name = fmt.Sprintf("%s-%d", first, n)
 	}
 	blank := !why.damaged && d.isBlank()
-	if err := d.save(d.dirs.Member, rec); err != nil {
-		return "", err
-	}
-	if err := d.moveAside(rec); err != nil {
+	dir := path.Join(d.dirs.Data, name)
+	if err := vfs.Move(d.fs, d.dirs.Member, dir); err != nil {
 		return "", err
 	}
 	if blank {
-		return "", d.removeAside(rec.Aside)
+		return "", d.fs.RemoveAll(dir)
 	}
-	return path.Join(d.dirs.Data, rec.Aside), nil
-}
-
-// moveAside moves the member's directory last, because it holds the record that says to go on after a crash.
-func (d disk) moveAside(rec record) error {
-	if !d.dirs.WALInside() {
-		if err := d.moveRaftLog(d.dirs.WAL, path.Join(d.dirs.WAL, rec.Aside)); err != nil {
-			return err
-		}
-	}
-	dir := path.Join(d.dirs.Data, rec.Aside)
-	if err := vfs.Move(d.fs, d.dirs.Member, dir); err != nil {
-		return err
-	}
-	rec.Aside = "" // If an operator moves the directory back, that must not look like an interrupted move.
-	return d.save(dir, rec)
-}
-
-// moveRaftLog moves the files of a raft log between two directories on one file system.
-func (d disk) moveRaftLog(from, to string) error {
-	names, err := d.list(from)
-	if err != nil || names == nil {
-		return err
-	}
-	if err := d.makeDir(to); err != nil {
-		return err
-	}
-	for _, name := range names {
-		if !isRaftLogFile(name) {
-			continue
-		}
-		if err := d.fs.Rename(path.Join(from, name), path.Join(to, name)); err != nil {
-			return err
-		}
-	}
-	return errors.Join(d.fs.SyncDir(to), d.fs.SyncDir(from))
-}
-
-func (d disk) removeAside(name string) error {
-	return errors.Join(d.fs.RemoveAll(path.Join(d.dirs.WAL, name)), d.fs.RemoveAll(path.Join(d.dirs.Data, name)))
+	return dir, nil
 }
 
 // discardBuilding removes a member that was not completely built.
-func (d disk) discardBuilding() error {
-	b := d.building()
-	return errors.Join(d.fs.RemoveAll(b.WAL), d.fs.RemoveAll(b.Member))
-}
+func (d disk) discardBuilding() error { return d.fs.RemoveAll(d.building().Member) }
 
 // install puts a completely built member in the place of the current files. Storing its record is the point of no
 // return: without that, a crash between the two renames would leave a directory that looks empty.
 func (d disk) install(rec record, now time.Time) error {
 	b := d.building()
-	if err := errors.Join(vfs.SyncParents(d.fs, b.WAL), vfs.SyncParents(d.fs, b.Member)); err != nil {
+	if err := vfs.SyncParents(d.fs, b.WAL); err != nil {
 		return err
 	}
 	if err := d.save(b.Member, rec); err != nil {
@@ -381,13 +306,8 @@ func (d disk) install(rec record, now time.Time) error {
 	return d.resume(now)
 }
 
-// resume completes an interrupted setAside or install, and otherwise removes the remains of an interrupted build.
+// resume completes an interrupted install, and otherwise removes the remains of an interrupted build.
 func (d disk) resume(now time.Time) error {
-	if rec, err := d.read(d.dirs.Member); err == nil && rec.Aside != "" && d.isInterrupted(rec) {
-		if err := d.moveAside(rec); err != nil {
-			return err
-		}
-	}
 	b := d.building()
 	_, err := d.read(b.Member)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -403,29 +323,10 @@ func (d disk) resume(now time.Time) error {
 	if err := d.clear(now); err != nil {
 		return err
 	}
-	if !d.dirs.WALInside() {
-		if err := d.moveRaftLog(b.WAL, d.dirs.WAL); err != nil {
-			return err
-		}
-	}
-	if err := vfs.Move(d.fs, b.Member, d.dirs.Member); err != nil {
-		return err
-	}
-	return d.discardBuilding()
+	return vfs.Move(d.fs, b.Member, d.dirs.Member)
 }
 
-// isInterrupted reports whether files whose record names a directory were on their way there. If nothing has moved
-// yet, the member can simply run again. A raft log inside the member's directory needs no second step.
-func (d disk) isInterrupted(rec record) bool {
-	if d.dirs.WALInside() {
-		return false
-	}
-	names, _ := d.list(path.Join(d.dirs.WAL, rec.Aside)) // After an error the member reports its missing raft log.
-	return slices.ContainsFunc(names, isRaftLogFile)
-}
-
-// clear makes way for a new member's directory. If the old one is gone, the files of a separate raft log already belong
-// to the new member.
+// clear makes way for a new member's directory.
 func (d disk) clear(now time.Time) error {
 	_, err := d.fs.Stat(d.dirs.Member)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -118,19 +118,14 @@ func whereIs(t testing.TB, d disk, owner string) string {
 	return fmt.Sprint(found)
 }
 
-// forEachLayout runs a test with the raft log inside the data directory, and with it on a volume of its own.
-func forEachLayout(t *testing.T, test func(*testing.T, *memfs.Mem, disk)) {
-	for name, walDir := range map[string]string{"default": "", "wal-dir": "/wal"} {
-		t.Run(name, func(t *testing.T) {
-			mem := memfs.NewMem()
-			d := disk{mem, datadir.Of("/data", walDir)}
-			for _, dir := range []string{"/data", "/wal"} {
-				must(t, d.makeDir(dir))
-				must(t, mem.Mount(dir))
-			}
-			test(t, mem, d)
-		})
-	}
+// newDisk returns an empty data directory that is a mount point.
+func newDisk(t testing.TB) (*memfs.Mem, disk) {
+	t.Helper()
+	mem := memfs.NewMem()
+	d := disk{mem, datadir.Of("/data", "")}
+	must(t, d.makeDir("/data"))
+	must(t, mem.Mount("/data"))
+	return mem, d
 }
 
 // cutPower returns the disk as it may be found after a power cut before each operation of a change, and after the
@@ -193,87 +188,66 @@ func wantRecord(t testing.TB, when string, d disk, want record) {
 // TestSetAsideSurvivesPowerCuts checks that the files end up together, and that a closed cluster stays closed. Its
 // founder is a quorum by itself, so it would otherwise serve clients next to the cluster that it gave way to.
 func TestSetAsideSurvivesPowerCuts(t *testing.T) {
-	forEachLayout(t, func(t *testing.T, mem *memfs.Mem, d disk) {
-		rec := record{Closed: true, Former: 7}
-		writeMember(t, d, "old")
-		must(t, d.save(d.dirs.Member, rec))
-		setAside := func() error {
-			_, err := d.setAside(departure{}, epoch)
-			return err
+	mem, d := newDisk(t)
+	rec := record{Closed: true, Former: 7}
+	writeMember(t, d, "old")
+	must(t, d.save(d.dirs.Member, rec))
+	setAside := func() error {
+		_, err := d.setAside(departure{}, epoch)
+		return err
+	}
+	checkPowerCuts(t, mem, d.dirs, setAside, func(cuts string, d disk) {
+		where, empty := whereIs(t, d, "old"), isEmptyDisk(t, d)
+		switch {
+		case where == "aside" && empty:
+		case where == "in place" && !empty && !strings.HasPrefix(cuts, "after power cuts at the end"):
+			wantRecord(t, cuts, d, rec)
+		default:
+			t.Fatalf("%s: the files are %s, and isEmpty = %v; want them all in one place", cuts, where, empty)
 		}
-		checkPowerCuts(t, mem, d.dirs, setAside, func(cuts string, d disk) {
-			where, empty := whereIs(t, d, "old"), isEmptyDisk(t, d)
-			switch {
-			case where == "aside" && empty:
-			case where == "in place" && !empty && !strings.HasPrefix(cuts, "after power cuts at the end"):
-				wantRecord(t, cuts, d, rec)
-			default:
-				t.Fatalf("%s: the files are %s, and isEmpty = %v; want them all in one place", cuts, where, empty)
-			}
-		})
 	})
 }
 
 func TestInstallSurvivesPowerCuts(t *testing.T) {
 	for _, before := range []string{"in place", "gone"} {
 		t.Run("old files "+before, func(t *testing.T) {
-			forEachLayout(t, func(t *testing.T, mem *memfs.Mem, d disk) {
-				must(t, d.prepare(record{}))
-				after := "gone"
-				if before == "in place" {
-					writeMember(t, d, "old")
-					after = "aside"
+			mem, d := newDisk(t)
+			must(t, d.prepare(record{}))
+			after := "gone"
+			if before == "in place" {
+				writeMember(t, d, "old")
+				after = "aside"
+			}
+			rec := record{Closed: true, Former: 7}
+			writeMember(t, disk{mem, d.building()}, "new")
+			checkPowerCuts(t, mem, d.dirs, func() error { return d.install(rec, epoch) }, func(cuts string, d disk) {
+				old, built := whereIs(t, d, "old"), whereIs(t, d, "new")
+				switch {
+				case old == after && built == "in place":
+					wantRecord(t, cuts, d, rec)
+				case old == before && built == "gone" && !strings.HasPrefix(cuts, "after power cuts at the end"):
+				default:
+					t.Fatalf("%s: the old files are %s and the new ones are %s; want all or nothing", cuts, old, built)
 				}
-				rec := record{Closed: true, Former: 7}
-				writeMember(t, disk{mem, d.building()}, "new")
-				checkPowerCuts(t, mem, d.dirs, func() error { return d.install(rec, epoch) }, func(cuts string, d disk) {
-					old, built := whereIs(t, d, "old"), whereIs(t, d, "new")
-					switch {
-					case old == after && built == "in place":
-						wantRecord(t, cuts, d, rec)
-					case old == before && built == "gone" && !strings.HasPrefix(cuts, "after power cuts at the end"):
-					default:
-						t.Fatalf("%s: the old files are %s and the new ones are %s; want all or nothing", cuts, old, built)
-					}
-				})
 			})
 		})
 	}
 }
 
-// TestMovingFilesBack checks that files stay where an operator has put them, and that nothing overwrites the raft log
-// that the operator has not moved yet.
+// TestMovingFilesBack checks that files stay where an operator has put them, and that their cluster stays closed.
 func TestMovingFilesBack(t *testing.T) {
-	for _, how := range []string{"moved", "copied", "forgotten"} {
-		t.Run("raft log "+how, func(t *testing.T) {
-			forEachLayout(t, func(t *testing.T, mem *memfs.Mem, d disk) {
-				rec := record{Closed: true, Former: 7}
-				writeMember(t, d, "old")
-				must(t, d.save(d.dirs.Member, rec))
-				kept, err := d.setAside(departure{}, epoch)
-				must(t, err)
-				writeMember(t, d, "new")
-
-				must(t, mem.Rename(d.dirs.Member, "/data/unwanted"))
-				must(t, mem.Rename(kept, d.dirs.Member))
-				for _, segment := range []string{firstSegment, secondSegment} {
-					switch {
-					case d.dirs.WALInside():
-					case how == "moved":
-						must(t, mem.Rename(path.Join("/wal", path.Base(kept), segment), path.Join("/wal", segment)))
-					case how == "copied":
-						writeFile(t, d, path.Join("/wal", segment), "old")
-					}
-				}
-				want := filesOf(t, mem, "/", "old")
-				must(t, d.resume(epoch))
-				if got := filesOf(t, mem, "/", "old"); !slices.Equal(got, want) {
-					t.Errorf("after resume, the old files are %q, want %q", got, want)
-				}
-				wantRecord(t, "after moving the files back", d, rec)
-			})
-		})
+	mem, d := newDisk(t)
+	rec := record{Closed: true, Former: 7}
+	writeMember(t, d, "old")
+	must(t, d.save(d.dirs.Member, rec))
+	kept, err := d.setAside(departure{}, epoch)
+	must(t, err)
+	must(t, mem.Rename(kept, d.dirs.Member))
+	must(t, d.resume(epoch))
+	if where := whereIs(t, d, "old"); where != "in place" {
+		t.Errorf("after resume, the old files are %s, want them in place", where)
 	}
+	wantRecord(t, "after moving the files back", d, rec)
 }
 
 func TestIsEmpty(t *testing.T) {
@@ -283,21 +257,20 @@ func TestIsEmpty(t *testing.T) {
 		"/data/member/LOCK":                    true,
 		"/data/member/autopilot.tmp":           true,
 		"/data/member/snap/db/hint":            true,
-		"/wal/0.tmp":                           true,
+		"/data/member/wal/0.tmp":               true,
 		"/data/member/snap/db":                 false,
 		"/data/member/snap/1.snap":             false,
 		"/data/member/revlog/1":                false,
 		"/data/member/unknown":                 false,
 		"/data/member/wal/0.wal":               false,
 		"/data/proxy":                          false,
-		"/wal/0.wal":                           false,
-		"/wal/0.wal.broken":                    false,
+		"/data/member/wal/0.wal.broken":        false,
 		"/data/member.restoring/snap/1.snap":   false,
 		"/data/member.recovering/snap/1.snap":  false,
 		"/data/member.adopting":                false,
 		"/data/member/wal/KEELSON-raft-log.no": true,
 	} {
-		d := disk{memfs.NewMem(), datadir.Of("/data", "/wal")}
+		d := disk{memfs.NewMem(), datadir.Of("/data", "")}
 		writeFile(t, d, name, "")
 		if got, err := d.isEmpty(); got != want {
 			t.Errorf("with the file %s, isEmpty = %v, %v; want %v", name, got, err, want)
@@ -306,10 +279,10 @@ func TestIsEmpty(t *testing.T) {
 }
 
 func TestErrorsNeverCountAsEmpty(t *testing.T) {
-	for _, name := range []string{"/data/member/snap/db", "/data/member/snap/1.snap", "/wal/0.wal"} {
+	for _, name := range []string{"/data/member/snap/db", "/data/member/snap/1.snap", "/data/member/wal/0.wal"} {
 		for _, op := range []memfs.Op{memfs.OpList, memfs.OpStat} {
 			faulty := memfs.NewFaulty(memfs.NewMem())
-			d := disk{faulty, datadir.Of("/data", "/wal")}
+			d := disk{faulty, datadir.Of("/data", "")}
 			writeFile(t, d, name, "data")
 			faulty.Inject(memfs.Rule{Op: op, Err: syscall.EIO})
 			if empty, _ := d.isEmpty(); empty {
@@ -320,51 +293,34 @@ func TestErrorsNeverCountAsEmpty(t *testing.T) {
 }
 
 func TestEveryCopyIsKept(t *testing.T) {
-	forEachLayout(t, func(t *testing.T, _ *memfs.Mem, d disk) {
-		departures := []departure{{}, {}, {damaged: true}, {}}
-		for i, why := range departures {
-			writeMember(t, d, fmt.Sprint("copy ", i))
-			_, err := d.setAside(why, epoch) // The clock stands still.
-			must(t, err)
-		}
-		for i := range departures {
-			if where := whereIs(t, d, fmt.Sprint("copy ", i)); where != "aside" {
-				t.Errorf("copy %d is %s, want it aside", i, where)
-			}
-		}
-	})
-}
-
-// TestRaftLogOfAnotherMember covers a separate raft log whose disk returns after the member has rejoined without it.
-func TestRaftLogOfAnotherMember(t *testing.T) {
-	d := disk{memfs.NewMem(), datadir.Of("/data", "/wal")}
-	must(t, d.makeDir(d.dirs.Checkpoints))
-	writeBlankLog(t, d)
-	inLog := d.identity().Member
-	for recorded, wantErr := range map[base.MemberID]bool{0: false, inLog: false, inLog + 1: true} {
-		must(t, d.save(d.dirs.Member, record{Member: recorded}))
-		if err := d.checkPair(); (err != nil) != wantErr {
-			t.Errorf("with member %s in the record and %s in the raft log, checkPair = %v, want an error: %v",
-				recorded, inLog, err, wantErr)
+	_, d := newDisk(t)
+	departures := []departure{{}, {}, {damaged: true}, {}}
+	for i, why := range departures {
+		writeMember(t, d, fmt.Sprint("copy ", i))
+		_, err := d.setAside(why, epoch) // The clock stands still.
+		must(t, err)
+	}
+	for i := range departures {
+		if where := whereIs(t, d, fmt.Sprint("copy ", i)); where != "aside" {
+			t.Errorf("copy %d is %s, want it aside", i, where)
 		}
 	}
 }
 
 func TestOnlyBlankFilesAreDeleted(t *testing.T) {
 	for _, extra := range []string{"", checkpoint.FileName(9), "db"} {
-		forEachLayout(t, func(t *testing.T, _ *memfs.Mem, d disk) {
-			must(t, d.prepare(record{}))
-			must(t, d.makeDir(d.dirs.Checkpoints))
-			writeBlankLog(t, d)
-			if extra != "" {
-				writeFile(t, d, path.Join(d.dirs.Checkpoints, extra), "data")
-			}
-			_, err := d.setAside(departure{}, epoch)
-			must(t, err)
-			if kept, want := len(d.kept()) > 0, extra != ""; kept != want {
-				t.Errorf("with a blank raft log and the file %q, the files were kept: %v, want %v", extra, kept, want)
-			}
-		})
+		_, d := newDisk(t)
+		must(t, d.prepare(record{}))
+		must(t, d.makeDir(d.dirs.Checkpoints))
+		writeBlankLog(t, d)
+		if extra != "" {
+			writeFile(t, d, path.Join(d.dirs.Checkpoints, extra), "data")
+		}
+		_, err := d.setAside(departure{}, epoch)
+		must(t, err)
+		if kept, want := len(d.kept()) > 0, extra != ""; kept != want {
+			t.Errorf("with a blank raft log and the file %q, the files were kept: %v, want %v", extra, kept, want)
+		}
 	}
 }
 
@@ -399,42 +355,38 @@ func TestLoadAfterRestore(t *testing.T) {
 }
 
 func TestSetAsideRespectsTheLock(t *testing.T) {
-	forEachLayout(t, func(t *testing.T, mem *memfs.Mem, d disk) {
-		writeMember(t, d, "old")
-		lock, err := mem.Lock(path.Join(d.dirs.Member, lockName))
-		must(t, err)
-		defer lock.Close()
-		_, err = d.setAside(departure{}, epoch)
-		if where := whereIs(t, d, "old"); err == nil || where != "in place" {
-			t.Errorf("setAside of locked files returned %v and left them %s; want an error, and them in place", err, where)
-		}
-	})
+	mem, d := newDisk(t)
+	writeMember(t, d, "old")
+	lock, err := mem.Lock(path.Join(d.dirs.Member, lockName))
+	must(t, err)
+	defer lock.Close()
+	_, err = d.setAside(departure{}, epoch)
+	if where := whereIs(t, d, "old"); err == nil || where != "in place" {
+		t.Errorf("setAside of locked files returned %v and left them %s; want an error, and them in place", err, where)
+	}
 }
 
 func TestDamageLimit(t *testing.T) {
-	forEachLayout(t, func(t *testing.T, _ *memfs.Mem, d disk) {
-		for i := range maxDamagedPerDay {
-			if err := d.checkDamageLimit(epoch); err != nil {
-				t.Errorf("after %d replacements, checkDamageLimit = %v, want nil", i, err)
-			}
-			writeMember(t, d, "damaged")
-			_, err := d.setAside(departure{damaged: true}, epoch)
-			must(t, err)
+	_, d := newDisk(t)
+	for i := range maxDamagedPerDay {
+		if err := d.checkDamageLimit(epoch); err != nil {
+			t.Errorf("after %d replacements, checkDamageLimit = %v, want nil", i, err)
 		}
-		if d.checkDamageLimit(epoch.Add(23*time.Hour)) == nil || d.checkDamageLimit(epoch.Add(25*time.Hour)) != nil {
-			t.Error("checkDamageLimit does not reject another replacement for exactly one day")
-		}
-	})
+		writeMember(t, d, "damaged")
+		_, err := d.setAside(departure{damaged: true}, epoch)
+		must(t, err)
+	}
+	if d.checkDamageLimit(epoch.Add(23*time.Hour)) == nil || d.checkDamageLimit(epoch.Add(25*time.Hour)) != nil {
+		t.Error("checkDamageLimit does not reject another replacement for exactly one day")
+	}
 }
 
 func TestLoad(t *testing.T) {
 	for text, wantClosed := range map[string]bool{
-		"":                         false, // There is no file.
-		`{}`:                       false,
-		`{"closed":true}`:          true,
-		`{"clo`:                    true,
-		`{"aside":"../../etc"}`:    true,
-		`{"aside":"member.other"}`: true,
+		"":                false, // There is no file.
+		`{}`:              false,
+		`{"closed":true}`: true,
+		`{"clo`:           true,
 	} {
 		d := disk{memfs.NewMem(), datadir.Of("/data", "")}
 		writeBlankLog(t, d)

@@ -130,10 +130,6 @@ const (
 	Damaged
 	// DamagedLog means that the raft log is damaged, and that the leader has agreed to replace the member.
 	DamagedLog
-	// unpaired means that the data directory and the separate raft log do not belong together, or that one is empty.
-	// The peer then publishes no identity and waits for a person. Only a person knows which of the two volumes is the
-	// wrong one and whether the right one will return, and either may hold the latest writes.
-	unpaired
 	// replaced means that another cluster has taken over from the member's.
 	replaced
 	// yielding means that the member could run, but must not while another peer does.

@@ -23,7 +23,6 @@ import (
 	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/ops/backup"
 	"keelson/internal/ops/repair"
-	"keelson/internal/storage/wal"
 )
 
 const (
@@ -216,13 +215,9 @@ func (p *Pilot) pause(ctx context.Context) error {
 // halted records why the member has stopped or did not start. It returns the error if that must end the process.
 func (p *Pilot) halted(err error) error {
 	halt, ok := errors.AsType[*Halt](err)
-	foreign, isForeign := errors.AsType[*wal.ForeignError](err)
 	switch {
 	case errors.Is(err, repair.ErrRestart):
 		return nil
-	case isForeign && !p.cfg.Dirs.WALInside():
-		halt = &Halt{Kind: unpaired, Err: fmt.Errorf("the raft log in %s does not go with the data in %s: %s",
-			foreign.Dir, p.cfg.Dirs.Member, foreign.Reason)}
 	case !ok:
 		return err
 	}
@@ -235,14 +230,11 @@ func (p *Pilot) useHalt(halt *Halt) {
 	p.halt = halt
 	p.cfg.Logger.Warn("autopilot: the member cannot run with its files", zap.Error(halt))
 	id := p.self().Identity
-	switch {
-	case halt.is(unpaired):
-		id = Identity{}
-	case id.Member == 0:
+	if id.Member == 0 {
 		id = p.disk.identity()
 		id.Former, id.Ancestors = p.record.Former, p.record.Ancestors
 	}
-	p.publish(func(st *status) { st.Identity, st.Replaced, st.Unpaired = id, halt.is(replaced), halt.is(unpaired) })
+	p.publish(func(st *status) { st.Identity, st.Replaced = id, halt.is(replaced) })
 }
 
 // stopIfDue stops a member that must not run, and reports whether it did. Clients are let in only after this check, so
@@ -315,7 +307,7 @@ func (p *Pilot) inspect() error {
 		if !empty {
 			st.Wants = 0
 		}
-		st.Empty, st.Kept, st.Misconfigured, st.Unpaired = empty, kept, misconfigured, p.halt.is(unpaired)
+		st.Empty, st.Kept, st.Misconfigured = empty, kept, misconfigured
 	})
 	return err
 }
@@ -341,16 +333,14 @@ func (p *Pilot) checkSetup() string {
 
 // loadRecord reads the record of a member that is about to start.
 func (p *Pilot) loadRecord() error {
-	if err := p.disk.checkPair(); err != nil {
-		p.useHalt(&Halt{Kind: unpaired, Err: err})
-		return nil
+	if err := p.disk.checkRaftLog(); err != nil {
+		return err
 	}
 	rec, err := p.disk.load()
 	if err != nil {
 		return err
 	}
 	p.saved = rec
-	rec.Aside = "" // It is left over if an operator has moved the files back.
 	p.useRecord(rec)
 	if rec.Replaced != "" {
 		p.useHalt(&Halt{Kind: replaced, Err: errors.New(rec.Replaced)})
@@ -383,7 +373,7 @@ func (p *Pilot) saveRecord() {
 // startMember starts the member. The plan is nil if the member has data.
 func (p *Pilot) startMember(ctx context.Context, plan *bootstrap.Plan) error {
 	p.publish(func(st *status) {
-		st.Empty, st.Wants, st.Replaced, st.Unpaired, st.Misconfigured = false, 0, false, false, ""
+		st.Empty, st.Wants, st.Replaced, st.Misconfigured = false, 0, false, ""
 		if plan == nil && !st.Founding {
 			st.State, st.Reason = control.Waiting, "this member is starting, or is asking the leader to repair its files"
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 
@@ -206,21 +205,8 @@ func (p *Pilot) whyHalted(s *survey) string {
 	case p.halt.is(Removed) && s.self.Address == "":
 		return "this member was removed from its cluster, and is not in --peers. It can be shut down"
 	}
-	files := p.cfg.Dirs.Member
-	if !p.cfg.Dirs.WALInside() {
-		files += " and " + path.Join(p.cfg.Dirs.WAL, "*")
-	}
-	const remount = "If a volume is missing or is an old one, mount the right one and restart the member"
-	switch {
-	case p.halt.is(unpaired) && len(s.liveClusters()) == 0:
-		return fmt.Sprintf("this member cannot run: %v. %s. If the volume is lost, what is left may hold the latest "+
-			"writes, so stop the members and use etcdutl recover. Only to give those writes up, move %s away",
-			p.halt, remount, files)
-	case p.halt.is(unpaired):
-		return fmt.Sprintf("this member cannot run: %v. %s. If the volume is lost, move %s away, and the member joins again",
-			p.halt, remount, files)
-	}
-	return fmt.Sprintf("this member cannot run: %v. If it should join as a new member, move %s away", p.halt, files)
+	return fmt.Sprintf("this member cannot run: %v. If it should join as a new member, move %s away",
+		p.halt, p.cfg.Dirs.Member)
 }
 
 // dialMoved connects raft to members at the addresses where they respond. That needs no quorum, so it also works when

@@ -120,8 +120,6 @@ type status struct {
 	Tolerance int `json:"tolerance,omitzero"`
 	// Report describes the peer's data. It is present while the cluster needs a recovery.
 	Report *lostquorum.Report `json:"report,omitempty"`
-	// Unpaired means that the peer's data directory and its separate raft log do not belong together.
-	Unpaired bool `json:"unpaired,omitempty"`
 	// Backups is the summary of the peer's latest view of the repository.
 	Backups string `json:"backups,omitempty"`
 	// BackupRevision is the revision of the latest backup in that view, if the summary names a generation.

@@ -166,6 +166,7 @@
   "ETCD_DISASTER_RECOVERY" "backup.url"
   "ETCD_START_FROM_SNAPSHOT" "`etcdctl cluster init --from-snapshot`"
   "ETCD_FORCE_NEW_CLUSTER" "`etcdctl cluster recover`"
+  "ETCD_WAL_DIR" "a faster persistence.storageClass"
   "ETCD_CONFIG_FILE" "extraArgs" }}
 {{- range include "etcd.render" (list . .Values.extraEnvVars) | fromYamlArray }}
   {{- $flag := regexReplaceAll "^(ETCD|KEELSON)_" .name "--" | lower | replace "_" "-" }}
@@ -178,6 +179,8 @@
 {{- range .Values.extraArgs }}
   {{- if has (splitList "=" . | first) $flags }}
   {{ splitList "=" . | first }} in extraArgs is a flag that the chart sets. Use the chart's value instead.
+  {{- else if eq (splitList "=" . | first) "--wal-dir" }}
+  --wal-dir in extraArgs is not supported. Use a faster persistence.storageClass instead.
   {{- end }}
 {{- end }}
 {{- end }}
