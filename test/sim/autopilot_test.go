@@ -632,7 +632,9 @@ func TestAutopilotMemberWithData(t *testing.T) {
 			f.tell(f.all()...)
 			f.powerOn(f.listed...)
 			f.waits(decisionTime, m[2], "expects m2")
-			f.rejects(m[2].initEmpty, "belongs to a cluster that has a leader")
+			f.rejects(m[2].initEmpty, "It may have the only copy")
+			f.powerOff(m[0]) // m1 has no leader now, but still has the data.
+			f.waits(decisionTime, m[2], "expects m2")
 		}},
 		{"an older copy is listed in its place", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
 			f.create()

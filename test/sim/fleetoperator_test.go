@@ -207,6 +207,7 @@ func (f *fleet) follow(m *machine, reason string) bool {
 	case says("is not wanted"), says("stop the members of one of them"):
 		f.keepOneCluster()
 	case says("add it to the list, or stop it"):
+		f.listLeader()
 		for _, other := range f.all() {
 			if !slices.Contains(f.listed, other) {
 				f.retire(other)

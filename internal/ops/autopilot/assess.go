@@ -61,8 +61,8 @@ func (s *survey) survivors() ([]*status, *control.Error) {
 		return nil, err
 	}
 	if sought := s.statuses(func(st *status) bool { return st.Seeker != "" }); len(sought) > 0 {
-		return nil, notYet("%s belongs to a cluster that has a leader and expects %s to join, but is not in --peers. "+
-			"Add it, and replace the machines in several steps, so that each list keeps a voter with its data",
+		return nil, notYet("%s has the data of a cluster that expects %s to join, but is not in --peers. "+
+			"It may have the only copy; add it to the list, or stop it",
 			address(sought[0].Seeker), sought[0].title())
 	}
 	var holders []*status
@@ -202,8 +202,8 @@ func planRecovery(survivors []*status, backups *backupView, now time.Time) (*los
 				"to do without that data, move its data directory away", st.title(), st.Unreadable)
 		}
 		if st.Report == nil || st.Report.Member != st.Member.String() {
-			return nil, notYet("the cluster has lost its quorum, and %s is examining its data; if that takes long, "+
-				"see etcdctl cluster status", st.title())
+			return nil, notYet("the cluster has lost its quorum, and %s is examining its data, "+
+				"or cannot reach all peers", st.title())
 		}
 		report := *st.Report
 		if st.Replaced && report.Data == lostquorum.Whole {

@@ -53,19 +53,19 @@ func (p *Pilot) PeerHandler() http.Handler {
 	})
 }
 
-// seekerQuery returns the parameters with which a member of a running cluster introduces itself, or nil if this peer is
-// no such member.
+// seekerQuery returns the parameters with which a running member with data introduces itself, or nil if this peer is
+// no such member. It need not have a leader, because a lone survivor may have the only copy of the data.
 func (st *status) seekerQuery() url.Values {
-	if !st.hasLeader() || st.Closed {
+	if !st.Running || st.Closed || st.Applied == 0 {
 		return nil
 	}
 	own, _ := st.member(st.Member)
-	return url.Values{"serving": {cmp.Or(st.Address, strings.Join(own.PeerURLs, ","))}, "token": {st.Token}}
+	return url.Values{"from": {cmp.Or(st.Address, strings.Join(own.PeerURLs, ","), st.Name)}, "token": {st.Token}}
 }
 
-// noteSeeker records a request from a running cluster that this peer cannot see, because the sender is not listed.
+// noteSeeker records a request from a member with data that this peer cannot see, because the sender is not listed.
 func (p *Pilot) noteSeeker(query url.Values) {
-	seeker := query.Get("serving")
+	seeker := query.Get("from")
 	if seeker == "" || query.Get("token") != p.token {
 		return
 	}

@@ -113,8 +113,8 @@ type status struct {
 	Misconfigured string `json:"misconfigured,omitempty"`
 	// AskerRemoved means that the member that asked for this status was removed from the peer's cluster.
 	AskerRemoved bool `json:"asker_removed,omitempty"`
-	// Seeker is the URL of an unlisted member of a running cluster that has recently asked for this status. That cluster
-	// takes the peer for one of its machines.
+	// Seeker is the URL of an unlisted member with data that has recently asked for this status. That member
+	// takes the peer for one of its cluster's machines.
 	Seeker string `json:"seeker,omitempty"`
 	// Tolerance is how many more voters the cluster can lose. Only a leader sets it.
 	Tolerance int `json:"tolerance,omitzero"`
