@@ -270,7 +270,9 @@ func (d *daemon) judgeBirthLocked(empty bool) *birth {
 			if empty {
 				f.problem("%s creates an empty cluster, but %s has data", d.name, m.name)
 			}
-			b.former, b.revision = v.cluster, max(b.revision, v.durable)
+			if v.durable > b.revision { // A successor's revisions are higher than those of the cluster that it replaced.
+				b.former, b.revision = v.cluster, v.durable
+			}
 		}
 	}
 	return b
