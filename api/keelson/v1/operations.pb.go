@@ -3664,7 +3664,7 @@ var File_api_keelson_v1_operations_proto protoreflect.FileDescriptor
 const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\n" +
 	"\x1fapi/keelson/v1/operations.proto\x12\n" +
-	"keelson.v1\"\x19\n" +
+	"keelson.v1\x1a\x1bapi/keelson/v1/survey.proto\"\x19\n" +
 	"\x17EncryptionStatusRequest\"\x90\x04\n" +
 	"\x18EncryptionStatusResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12@\n" +
@@ -3973,10 +3973,11 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"applyingUs\x12\x1d\n" +
 	"\n" +
 	"reading_us\x18\v \x01(\x03R\treadingUs\x12\x12\n" +
-	"\x04keys\x18\f \x01(\x03R\x04keys2\xa2\n" +
+	"\x04keys\x18\f \x01(\x03R\x04keys2\xe5\n" +
 	"\n" +
 	"\n" +
-	"Operations\x12_\n" +
+	"Operations\x12A\n" +
+	"\x06Survey\x12\x19.keelson.v1.SurveyRequest\x1a\x1a.keelson.v1.SurveyResponse\"\x00\x12_\n" +
 	"\x10EncryptionStatus\x12#.keelson.v1.EncryptionStatusRequest\x1a$.keelson.v1.EncryptionStatusResponse\"\x00\x12M\n" +
 	"\n" +
 	"RotateKeys\x12\x1d.keelson.v1.RotateKeysRequest\x1a\x1e.keelson.v1.RotateKeysResponse\"\x00\x12M\n" +
@@ -4062,6 +4063,8 @@ var file_api_keelson_v1_operations_proto_goTypes = []any{
 	(*SlowRequest)(nil),                 // 46: keelson.v1.SlowRequest
 	(*SlowResponse)(nil),                // 47: keelson.v1.SlowResponse
 	(*SlowCall)(nil),                    // 48: keelson.v1.SlowCall
+	(*SurveyRequest)(nil),               // 49: keelson.v1.SurveyRequest
+	(*SurveyResponse)(nil),              // 50: keelson.v1.SurveyResponse
 }
 var file_api_keelson_v1_operations_proto_depIdxs = []int32{
 	0,  // 0: keelson.v1.EncryptionStatusResponse.state:type_name -> keelson.v1.EncryptionStatusResponse.State
@@ -4084,42 +4087,44 @@ var file_api_keelson_v1_operations_proto_depIdxs = []int32{
 	45, // 17: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
 	45, // 18: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
 	48, // 19: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
-	2,  // 20: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
-	4,  // 21: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
-	6,  // 22: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
-	8,  // 23: keelson.v1.Operations.History:input_type -> keelson.v1.HistoryRequest
-	11, // 24: keelson.v1.Operations.Series:input_type -> keelson.v1.SeriesRequest
-	15, // 25: keelson.v1.Operations.ConsoleCode:input_type -> keelson.v1.ConsoleCodeRequest
-	17, // 26: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
-	20, // 27: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
-	22, // 28: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
-	24, // 29: keelson.v1.Operations.BackupObjects:input_type -> keelson.v1.BackupObjectsRequest
-	27, // 30: keelson.v1.Operations.BackupRead:input_type -> keelson.v1.BackupReadRequest
-	29, // 31: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
-	32, // 32: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
-	34, // 33: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
-	40, // 34: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
-	43, // 35: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
-	46, // 36: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
-	3,  // 37: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
-	5,  // 38: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
-	7,  // 39: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
-	9,  // 40: keelson.v1.Operations.History:output_type -> keelson.v1.HistoryResponse
-	12, // 41: keelson.v1.Operations.Series:output_type -> keelson.v1.SeriesResponse
-	16, // 42: keelson.v1.Operations.ConsoleCode:output_type -> keelson.v1.ConsoleCodeResponse
-	18, // 43: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
-	21, // 44: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
-	23, // 45: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
-	25, // 46: keelson.v1.Operations.BackupObjects:output_type -> keelson.v1.BackupObjectsResponse
-	28, // 47: keelson.v1.Operations.BackupRead:output_type -> keelson.v1.BackupReadResponse
-	30, // 48: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
-	33, // 49: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
-	35, // 50: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
-	41, // 51: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
-	44, // 52: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
-	47, // 53: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
-	37, // [37:54] is the sub-list for method output_type
-	20, // [20:37] is the sub-list for method input_type
+	49, // 20: keelson.v1.Operations.Survey:input_type -> keelson.v1.SurveyRequest
+	2,  // 21: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
+	4,  // 22: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
+	6,  // 23: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
+	8,  // 24: keelson.v1.Operations.History:input_type -> keelson.v1.HistoryRequest
+	11, // 25: keelson.v1.Operations.Series:input_type -> keelson.v1.SeriesRequest
+	15, // 26: keelson.v1.Operations.ConsoleCode:input_type -> keelson.v1.ConsoleCodeRequest
+	17, // 27: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
+	20, // 28: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
+	22, // 29: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
+	24, // 30: keelson.v1.Operations.BackupObjects:input_type -> keelson.v1.BackupObjectsRequest
+	27, // 31: keelson.v1.Operations.BackupRead:input_type -> keelson.v1.BackupReadRequest
+	29, // 32: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
+	32, // 33: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
+	34, // 34: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
+	40, // 35: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
+	43, // 36: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
+	46, // 37: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
+	50, // 38: keelson.v1.Operations.Survey:output_type -> keelson.v1.SurveyResponse
+	3,  // 39: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
+	5,  // 40: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
+	7,  // 41: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
+	9,  // 42: keelson.v1.Operations.History:output_type -> keelson.v1.HistoryResponse
+	12, // 43: keelson.v1.Operations.Series:output_type -> keelson.v1.SeriesResponse
+	16, // 44: keelson.v1.Operations.ConsoleCode:output_type -> keelson.v1.ConsoleCodeResponse
+	18, // 45: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
+	21, // 46: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
+	23, // 47: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
+	25, // 48: keelson.v1.Operations.BackupObjects:output_type -> keelson.v1.BackupObjectsResponse
+	28, // 49: keelson.v1.Operations.BackupRead:output_type -> keelson.v1.BackupReadResponse
+	30, // 50: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
+	33, // 51: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
+	35, // 52: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
+	41, // 53: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
+	44, // 54: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
+	47, // 55: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
+	38, // [38:56] is the sub-list for method output_type
+	20, // [20:38] is the sub-list for method input_type
 	20, // [20:20] is the sub-list for extension type_name
 	20, // [20:20] is the sub-list for extension extendee
 	0,  // [0:20] is the sub-list for field type_name
@@ -4130,6 +4135,7 @@ func file_api_keelson_v1_operations_proto_init() {
 	if File_api_keelson_v1_operations_proto != nil {
 		return
 	}
+	file_api_keelson_v1_survey_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -22,6 +22,7 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
+	Operations_Survey_FullMethodName           = "/keelson.v1.Operations/Survey"
 	Operations_EncryptionStatus_FullMethodName = "/keelson.v1.Operations/EncryptionStatus"
 	Operations_RotateKeys_FullMethodName       = "/keelson.v1.Operations/RotateKeys"
 	Operations_RevisionAt_FullMethodName       = "/keelson.v1.Operations/RevisionAt"
@@ -51,6 +52,9 @@ const (
 //
 // The methods are also served as JSON, for example at POST /keelson/v1/EncryptionStatus.
 type OperationsClient interface {
+	// Survey returns the state of every member, which this member asks for on the caller's behalf. Any
+	// user may call it, but only the root role sees the names of clients and the texts of some errors.
+	Survey(ctx context.Context, in *SurveyRequest, opts ...grpc.CallOption) (*SurveyResponse, error)
 	// EncryptionStatus reports which key protects the member's files and how much data is encrypted.
 	EncryptionStatus(ctx context.Context, in *EncryptionStatusRequest, opts ...grpc.CallOption) (*EncryptionStatusResponse, error)
 	// RotateKeys creates a new data key and re-encrypts all files with it in the background.
@@ -102,6 +106,16 @@ type operationsClient struct {
 
 func NewOperationsClient(cc grpc.ClientConnInterface) OperationsClient {
 	return &operationsClient{cc}
+}
+
+func (c *operationsClient) Survey(ctx context.Context, in *SurveyRequest, opts ...grpc.CallOption) (*SurveyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SurveyResponse)
+	err := c.cc.Invoke(ctx, Operations_Survey_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
 }
 
 func (c *operationsClient) EncryptionStatus(ctx context.Context, in *EncryptionStatusRequest, opts ...grpc.CallOption) (*EncryptionStatusResponse, error) {
@@ -302,6 +316,9 @@ func (c *operationsClient) Slow(ctx context.Context, in *SlowRequest, opts ...gr
 //
 // The methods are also served as JSON, for example at POST /keelson/v1/EncryptionStatus.
 type OperationsServer interface {
+	// Survey returns the state of every member, which this member asks for on the caller's behalf. Any
+	// user may call it, but only the root role sees the names of clients and the texts of some errors.
+	Survey(context.Context, *SurveyRequest) (*SurveyResponse, error)
 	// EncryptionStatus reports which key protects the member's files and how much data is encrypted.
 	EncryptionStatus(context.Context, *EncryptionStatusRequest) (*EncryptionStatusResponse, error)
 	// RotateKeys creates a new data key and re-encrypts all files with it in the background.
@@ -355,6 +372,9 @@ type OperationsServer interface {
 // pointer dereference when methods are called.
 type UnimplementedOperationsServer struct{}
 
+func (UnimplementedOperationsServer) Survey(context.Context, *SurveyRequest) (*SurveyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Survey not implemented")
+}
 func (UnimplementedOperationsServer) EncryptionStatus(context.Context, *EncryptionStatusRequest) (*EncryptionStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method EncryptionStatus not implemented")
 }
@@ -425,6 +445,24 @@ func RegisterOperationsServer(s grpc.ServiceRegistrar, srv OperationsServer) {
 		t.testEmbeddedByValue()
 	}
 	s.RegisterService(&Operations_ServiceDesc, srv)
+}
+
+func _Operations_Survey_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SurveyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperationsServer).Survey(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operations_Survey_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperationsServer).Survey(ctx, req.(*SurveyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
 }
 
 func _Operations_EncryptionStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
@@ -726,6 +764,10 @@ var Operations_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "keelson.v1.Operations",
 	HandlerType: (*OperationsServer)(nil),
 	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Survey",
+			Handler:    _Operations_Survey_Handler,
+		},
 		{
 			MethodName: "EncryptionStatus",
 			Handler:    _Operations_EncryptionStatus_Handler,
