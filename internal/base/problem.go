@@ -24,4 +24,12 @@ const (
 
 	ProblemOtherKeys       ProblemKind = "other_keys"       // the member's keys may belong to another history
 	ProblemOtherGeneration ProblemKind = "other_generation" // there is a leader, but a peer has another generation
+
+	// These kinds appear only in a member's report for a survey. The features that they concern have their own metrics.
+	ProblemBackups     ProblemKind = "backups_failing" // backups cannot be written, or a restore would be incomplete
+	ProblemDamage      ProblemKind = "damaged_files"   // a scrub has found damage that was not repaired
+	ProblemDataDiffers ProblemKind = "data_differs"    // the last comparison found another member with other data
+	ProblemKeySource   ProblemKind = "key_source"      // the encryption key cannot be fetched, so a restart would fail
+	ProblemOverload    ProblemKind = "overloaded"      // requests have recently waited long, or were rejected
+	ProblemTLSFiles    ProblemKind = "tls_files"       // a TLS file cannot be loaded, or no longer trusts a peer
 )

@@ -1,0 +1,162 @@
+package diagnosis
+
+import (
+	"slices"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
+	"keelson/internal/base/safetext"
+)
+
+// checkReported reports the problems that members have found in themselves, one for each kind. The kind chooses the
+// advice; a member's text is shown but never interpreted.
+func (c *cluster) checkReported() {
+	var kinds []base.ProblemKind
+	first := map[base.ProblemKind]*keelsonv1.ReportedProblem{}
+	for _, m := range c.members {
+		for _, r := range m.Report.GetProblems() {
+			if kind := base.ProblemKind(r.GetKind()); first[kind] == nil {
+				kinds, first[kind] = append(kinds, kind), r
+			}
+		}
+	}
+	for _, kind := range kinds {
+		members := filter(c.members, func(m *Member) bool { return m.reports(kind) })
+		switch kind {
+		case base.ProblemNoMajority:
+			continue // The survey shows more about this than one member knows.
+		case base.ProblemWithdrawn:
+			members = filter(members, func(m *Member) bool { return m.State != Impaired })
+		default:
+		}
+		if len(members) == 0 {
+			continue
+		}
+		p, clause := c.explain(first[kind], members)
+		p.Kind, p.Context = Kind(safetext.Escape(string(kind))), c.sentence(safetext.Escape(first[kind].GetText()))
+		if len(members) > 1 && p.Context != "" {
+			p.Context = members[0].Name + " reports: " + safetext.Escape(first[kind].GetText()) + "."
+		}
+		c.add(p, clause, members...)
+	}
+}
+
+// explain returns the level, the label and the steps for a problem that the members report, and a clause about it.
+func (c *cluster) explain(r *keelsonv1.ReportedProblem, members []*Member) (Problem, string) {
+	who, has := list(members), list(members)+verb(members, " has ", " have ")
+	problem := func(level Level, short string, steps ...Step) Problem {
+		return Problem{Level: level, Short: short, Steps: steps}
+	}
+	readLog := Step{Title: "Read the " + verb(members, "log", "logs") + " of " + who + "."}
+	compare := Step{
+		Title:   "Find out which members agree, and replace the others.",
+		Text:    "Copy their data directories first.",
+		Command: "etcdctl endpoint hashkv --cluster",
+	}
+
+	switch base.ProblemKind(r.GetKind()) {
+	case base.ProblemDiskFull:
+		return problem(Critical, "Disk full", freeDiskStep(members)), has + "run out of disk space"
+	case base.ProblemNotFollowing:
+		readLog.Text = "A member recovers by itself once its disk works again."
+		return problem(Critical, "Member impaired", readLog), who + " cannot store or apply writes"
+	case base.ProblemWithdrawn:
+		return problem(Warning, "Member withdrawn", readLog), has + "stopped serving clients"
+	case base.ProblemOtherKeys, base.ProblemOtherGeneration, base.ProblemDataDiffers:
+		return problem(Critical, "Data differs", compare), has + "found that the members hold different data"
+	case base.ProblemDiskSlow:
+		return problem(Warning, "Slow disk", c.slowDiskSteps(members)...), has + "a slow disk"
+	case base.ProblemPaused:
+		step := Step{Title: "If it happens again, give the process more CPU time, and make sure that it does not swap."}
+		return problem(Info, "Process paused", step), who + verb(members, " was", " were") + " recently paused"
+	case base.ProblemMemoryLow:
+		return problem(Warning, "Memory low", Step{
+			Title:   "Raise the memory limit, or delete keys and compact the history.",
+			Text:    "Memory use grows with the number of keys and revisions. This command shows where they are.",
+			Command: "etcdctl du",
+		}), has + "too little memory"
+	case base.ProblemCertificate:
+		return problem(Warning, "Certificate expires", Step{
+			Title:   "Replace the certificate files on " + who + ".",
+			Text:    "New connections use the new files without a restart.",
+			Command: "etcdctl tls status --cluster",
+		}), has + "a certificate that has expired or will expire soon"
+	case base.ProblemTLSFiles:
+		return problem(Warning, "Check TLS files", Step{
+			Title:   "Correct the TLS files on " + who + ".",
+			Text:    "Do not restart the member until then.",
+			Command: "etcdctl tls status --cluster",
+		}), has + "a problem with TLS files"
+	case base.ProblemBackups:
+		return problem(Warning, "Backups failing", Step{
+			Title:   "Repair the backup repository, or the members' access to it.",
+			Text:    "Backups resume by themselves. This command tests the repository and says what is wrong.",
+			Command: "etcdctl backup check",
+		}), "backups are failing"
+	case base.ProblemDamage:
+		return problem(Warning, "Damaged files", Step{
+			Title:   "Review the findings.",
+			Text:    "If a member cannot repair itself, replace it and its disk.",
+			Command: "etcdctl scrub status --cluster",
+		}), has + "damaged files"
+	case base.ProblemKeySource:
+		return problem(Warning, "No encryption key", Step{
+			Title:   "Restore access to the key source.",
+			Text:    "A member cannot start without it, so do not restart one until then.",
+			Command: "etcdctl encryption status --cluster",
+		}), who + " cannot get the encryption key"
+	case base.ProblemOverload:
+		return c.explainOverload(r, members)
+	default:
+		return problem(Warning, "Check "+who, readLog), has + "reported a problem"
+	}
+}
+
+func (c *cluster) explainOverload(r *keelsonv1.ReportedProblem, members []*Member) (Problem, string) {
+	client, clause := "the busiest client", list(members)+verb(members, " is", " are")+" overloaded"
+	if r.GetSubject() != "" {
+		client = "the client " + safetext.Escape(r.GetSubject())
+		clause = client + " is overloading " + list(members)
+	}
+	return Problem{Level: Warning, Short: "Overloaded", Steps: []Step{
+		{
+			Title:   "Stop " + client + ", or slow it down.",
+			Text:    "This command shows what it is doing.",
+			Command: "etcdctl top --once --endpoints " + endpoints(members[:1]),
+		},
+		{Title: "If you cannot change the client, limit it with a rule in --limits-file."},
+	}}, clause
+}
+
+// slowDiskSteps begins with moving the leadership away, if that helps: a quorum can do without a slow follower.
+func (c *cluster) slowDiskSteps(slow []*Member) (steps []Step) {
+	fast := filter(inState(c.voters(), Serving), func(m *Member) bool { return !slices.Contains(slow, m) })
+	if slices.Contains(slow, c.leader) && len(fast) >= quorum(len(c.voters())) {
+		steps = append(steps, Step{
+			Title:   "Make " + fast[0].Name + " the leader, so that most clients no longer wait for the slow disk.",
+			Command: "etcdctl move-leader " + c.reference(fast[0]) + " --endpoints " + endpoints([]*Member{c.leader}),
+		})
+	}
+	return append(steps, Step{
+		Title: "Find out what slows down the " + verb(slow, "disk", "disks") + " of " + list(slow) + ".",
+		Text:  "Look for other programs that write to it, an exhausted I/O allowance, and errors in the kernel's log.",
+	})
+}
+
+// Redact removes from a survey what only users with the root role may see: the names of clients, and error texts that
+// can name files, buckets and key services.
+func Redact(survey *keelsonv1.SurveyResponse) {
+	for _, m := range survey.GetMembers() {
+		for _, p := range m.GetReport().GetProblems() {
+			p.Subject = ""
+			switch base.ProblemKind(p.GetKind()) {
+			case base.ProblemBackups, base.ProblemDamage, base.ProblemKeySource:
+				p.Text = ""
+			default:
+			}
+		}
+	}
+	for _, peer := range survey.GetAutopilot().GetPeers() {
+		peer.Kept = nil
+	}
+}
