@@ -18,6 +18,9 @@ const (
 	SnapshotPath = Prefix + "init-from-snapshot"
 	// RecoverPath takes a Recover, and returns a Plan.
 	RecoverPath = Prefix + "recover"
+	// SurveyPath returns a keelson.v1.SurveyResponse in the JSON form of protocol buffers. Unlike the other paths, it
+	// is also served by a member that runs without --peers.
+	SurveyPath = Prefix + "survey"
 )
 
 // State summarizes what a peer is doing.
