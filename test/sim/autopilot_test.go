@@ -351,6 +351,19 @@ func TestAutopilotCommands(t *testing.T) {
 			f.healsWithoutLoss()
 			f.beganWith(base.ReasonSnapshotRestore)
 		}},
+		{"an old disk after a restore from a snapshot", fleetFlags{size: 3, backups: true}, func(f *fleet, m []*machine) {
+			f.create()
+			f.stopWriting()
+			file := f.snapshot()
+			f.hide(m...)
+			f.powerOn(m...)
+			f.accepts(func() *control.Error { return m[2].initFromSnapshot(file) })
+			f.heals()
+			f.stopWriting()
+			f.replaceDisks(m...)
+			f.reveal(m[0])
+			f.rejects(m[0].recoverCluster, "--ignore-backups")
+		}},
 		{"recover while a learner runs", fleetFlags{size: 3}, func(f *fleet, m []*machine) {
 			f.create()
 			f.stopWriting()

@@ -120,7 +120,7 @@ func (b *backupView) within(ctx context.Context, id base.GenerationID, now time.
 		return b
 	}
 	g := b.catalog.Find(id)
-	if g == nil || b.catalog.SupersededBy(g) != nil {
+	if g == nil || b.catalog.SupersededBy(g) != nil || b.catalog.WasTakenOver(g) {
 		return b
 	}
 	latest, err := b.repository.Resolve(ctx, b.catalog, backup.Selector{Generation: id.String()}, now)

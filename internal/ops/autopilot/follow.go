@@ -3,6 +3,7 @@ package autopilot
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"keelson/internal/state/membership"
 )
@@ -278,5 +279,9 @@ func (id *Identity) history() string {
 	if id.Lineage.ID == 0 {
 		return "cluster " + id.Cluster.String()
 	}
-	return fmt.Sprintf("cluster %s, generation %s", id.Cluster, id.Lineage.ID)
+	text := fmt.Sprintf("cluster %s, generation %s", id.Cluster, id.Lineage.ID)
+	if id.Lineage.Reason != "" {
+		text += fmt.Sprintf(" (%s at %s)", id.Lineage.Reason, id.Lineage.Began.UTC().Format(time.RFC3339))
+	}
+	return text
 }

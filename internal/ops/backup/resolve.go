@@ -187,6 +187,14 @@ func (c *Catalog) root(g *Generation) base.GenerationID {
 // relative may be a drill and g may be idle. Unrelated generations may belong to different clusters.
 func (c *Catalog) SupersededBy(g *Generation) *Generation { return c.supersededAmong(g, c.Generations) }
 
+// WasTakenOver reports whether another generation has run on g's machines since g last wrote to the repository. Unlike
+// SupersededBy, it does not require a common ancestor, which a cluster that was restored from a snapshot file lacks.
+func (c *Catalog) WasTakenOver(g *Generation) bool {
+	return slices.ContainsFunc(c.Generations, func(later *Generation) bool {
+		return later != g && g.silentSince(later) && later.tookOver(g)
+	})
+}
+
 func (c *Catalog) supersededAmong(g *Generation, others []*Generation) *Generation {
 	for _, later := range others {
 		if later != g && g.silentSince(later) && c.root(later) == c.root(g) && (later.tookOver(g) || g.Expired()) {
