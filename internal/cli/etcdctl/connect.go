@@ -190,6 +190,9 @@ func askingFailed(err error) error { return failf(exitArguments, "failed to ask 
 
 // askPassword reads a line, without echo on a terminal.
 func (c *ctl) askPassword(prompt string) (string, error) {
+	if c.completing {
+		return "", errors.New("cannot prompt during shell completion")
+	}
 	fmt.Fprint(c.Stdout, prompt)
 	defer fmt.Fprintln(c.Stdout)
 	if c.ReadPassword != nil {

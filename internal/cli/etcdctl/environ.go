@@ -26,7 +26,8 @@ func envName(flag string) string {
 }
 
 // applyEnviron sets the inherited flags from the environment. Setting both a flag and its variable is an
-// error, even if the values are equal. A command's local flags have no variables.
+// error, even if the values are equal. The exception is --endpoints, which overrides its variable so that commands
+// for one member work in a shell that is set up for the whole cluster. A command's local flags have no variables.
 func (c *ctl) applyEnviron(cmd *cobra.Command) error {
 	known := map[string]bool{}
 	if cmd.Name() == "watch" {
@@ -43,7 +44,7 @@ func (c *ctl) applyEnviron(cmd *cobra.Command) error {
 		name := envName(f.Name)
 		known[name] = true
 		switch value := c.getenv(name); {
-		case f.Changed && present[name]:
+		case f.Changed && present[name] && f.Name != "endpoints":
 			if conflict == "" {
 				conflict = name
 			}

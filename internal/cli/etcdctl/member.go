@@ -3,7 +3,6 @@ package etcdctl
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -63,57 +62,71 @@ func checkMemberAdd(args []string, peerURLs string) error {
 }
 
 func memberRemoveCommand(c *ctl) *cobra.Command {
-	return c.command(
-		"remove <memberID>",
-		"Removes a member from the cluster",
+	cmd := c.command("remove <name or ID>", "Removes a member from the cluster",
 		func(cmd *cobra.Command, args []string) error {
-			id, err := memberID(args)
+			member, err := memberArgument(args)
 			if err != nil {
 				return err
 			}
-			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+			return c.changeMember(cmd, member, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 				resp, err := client.MemberRemove(ctx, id)
 				return c.show(memberChangeResult{id: id, done: "removed from", resp: (*pb.MemberRemoveResponse)(resp)}, err)
 			})
-		},
-	)
+		})
+	cmd.ValidArgsFunction = c.completeMembers(anyMember)
+	return cmd
 }
 
 func memberUpdateCommand(c *ctl) *cobra.Command {
 	var peerURLs string
-	cmd := c.command("update <memberID> [options]", "Updates a member in the cluster",
+	cmd := c.command("update <name or ID> [options]", "Updates a member in the cluster",
 		func(cmd *cobra.Command, args []string) error {
-			id, err := memberID(args)
+			member, err := memberArgument(args)
 			if err != nil {
 				return err
 			}
 			if peerURLs == "" {
 				return badArguments("member peer urls not provided")
 			}
-			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+			return c.changeMember(cmd, member, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 				resp, err := client.MemberUpdate(ctx, id, strings.Split(peerURLs, ","))
 				return c.show(memberChangeResult{id: id, done: "updated in", resp: (*pb.MemberUpdateResponse)(resp)}, err)
 			})
 		})
+	cmd.ValidArgsFunction = c.completeMembers(anyMember)
 	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "new comma-separated peer URLs of the member")
 	return cmd
 }
 
 func memberPromoteCommand(c *ctl) *cobra.Command {
-	return c.command(
-		"promote <memberID>",
-		"Promotes a learner to a voting member",
+	cmd := c.command("promote <name or ID>", "Promotes a learner to a voting member",
 		func(cmd *cobra.Command, args []string) error {
-			id, err := memberID(args)
+			member, err := memberArgument(args)
 			if err != nil {
 				return err
 			}
-			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+			return c.changeMember(cmd, member, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 				resp, err := client.MemberPromote(ctx, id)
 				return c.show(memberChangeResult{id: id, done: "promoted in", resp: (*pb.MemberPromoteResponse)(resp)}, err)
 			})
-		},
-	)
+		})
+	cmd.ValidArgsFunction = c.completeMembers((*pb.Member).GetIsLearner)
+	return cmd
+}
+
+// changeMember is like c.request, but also passes the ID of the member with the given name or ID.
+func (c *ctl) changeMember(
+	cmd *cobra.Command,
+	member string,
+	change func(context.Context, *clientv3.Client, uint64) error,
+) error {
+	return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+		id, err := resolveMember(ctx, client, member)
+		if err != nil {
+			return err
+		}
+		return change(ctx, client, id)
+	})
 }
 
 func memberListCommand(c *ctl) *cobra.Command {
@@ -135,15 +148,4 @@ func memberListCommand(c *ctl) *cobra.Command {
 	cmd.Flags().StringVar(&consistency, "consistency", "l", "linearizable (l) or serializable (s)")
 	must(cmd.RegisterFlagCompletionFunc("consistency", fixedValues("l", "s")))
 	return cmd
-}
-
-func memberID(args []string) (uint64, error) {
-	if len(args) != 1 {
-		return 0, badArguments("member ID is not provided")
-	}
-	id, err := strconv.ParseUint(args[0], 16, 64)
-	if err != nil {
-		return 0, badArguments("bad member ID arg (%w), expecting ID in Hex", err)
-	}
-	return id, nil
 }

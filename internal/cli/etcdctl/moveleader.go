@@ -2,7 +2,6 @@ package etcdctl
 
 import (
 	"context"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -11,25 +10,23 @@ import (
 )
 
 func moveLeaderCommand(c *ctl) *cobra.Command {
-	return c.command("move-leader <transferee-member-id>", "Transfers leadership to another cluster member",
+	cmd := c.command("move-leader <name or ID>", "Transfers leadership to another cluster member",
 		func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return badArguments("move-leader command needs 1 argument")
-			}
-			target, err := strconv.ParseUint(args[0], 16, 64)
-			if err != nil {
-				return fail(exitArguments, err)
 			}
 			cfg, err := c.configure(cmd)
 			if err != nil {
 				return err
 			}
-			return c.moveLeader(cfg, target)
+			return c.moveLeader(cfg, args[0])
 		})
+	cmd.ValidArgsFunction = c.completeMembers(isVoter)
+	return cmd
 }
 
 // moveLeader finds the leader among the endpoints, because only the leader accepts the request.
-func (c *ctl) moveLeader(cfg clientv3.Config, target uint64) error {
+func (c *ctl) moveLeader(cfg clientv3.Config, member string) error {
 	if len(cfg.Endpoints) == 0 {
 		return fail(exitConnection, clientv3.ErrNoAvailableEndpoints)
 	}
@@ -47,6 +44,10 @@ func (c *ctl) moveLeader(cfg clientv3.Config, target uint64) error {
 		}
 		if status.Header.GetMemberId() != status.Leader {
 			continue
+		}
+		target, err := resolveMember(ctx, client, member)
+		if err != nil {
+			return err
 		}
 		return c.moveLeaderFrom(ctx, client, status.Leader, target)
 	}

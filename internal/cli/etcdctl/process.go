@@ -98,6 +98,8 @@ type ctl struct {
 	closers []func()        // run in reverse when the program ends
 	out     printer         // set by configure
 	client  clientv3.Config // set by configure
+
+	completing bool // a shell is waiting for completions, so nobody would see a prompt
 }
 
 func (c *ctl) close() {

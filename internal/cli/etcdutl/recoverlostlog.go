@@ -46,8 +46,11 @@ func (r *recovering) namedMember(src lostquorum.Source) (base.MemberID, error) {
 	var all []string
 	var matches []base.MemberID
 	for _, m := range members {
+		if r.member == m.ID.String() { // An ID takes precedence over a name, as in etcdctl.
+			return m.ID, nil
+		}
 		all = append(all, fmt.Sprintf("%s (%s)", nameOf(m), m.ID))
-		if r.member == nameOf(m) || r.member == m.ID.String() {
+		if r.member == nameOf(m) {
 			matches = append(matches, m.ID)
 		}
 	}
