@@ -128,6 +128,9 @@ func (t *Transport) serveMessage(w http.ResponseWriter, r *http.Request) {
 		reject(w, http.StatusInternalServerError, "error processing raft message")
 		return
 	}
+	if p := t.peer(from); p != nil {
+		p.contact.noteArrival()
+	}
 	w.WriteHeader(http.StatusNoContent)
 }
 

@@ -18,6 +18,7 @@ type peer struct {
 	id       base.MemberID
 	urls     *urlPicker
 	activity *activity
+	contact  contact
 	records  atomic.Bool // whether the peer understands FormatRecords
 	// identity is the one in the peer's latest response to a stream request or a probe. It may be nil.
 	identity atomic.Pointer[identity]

@@ -83,10 +83,19 @@ func (b *prober) probe() {
 	b.health = err
 	if err != nil {
 		b.tried++
+		if b.name == probePipeline {
+			b.p.contact.probeFailed()
+		}
 		return
 	}
 	now := t.cfg.Clock.Now()
 	took := now.Sub(start)
+	// Any process on the peer's port responds to a probe, so the response counts only while the peer is connected. It
+	// then fills the gaps between link heartbeats, which a peer with a long read timeout sends rarely.
+	if _, connected := b.p.activity.activeSince(); connected && b.name == probePipeline {
+		b.p.contact.noteArrival()
+		b.p.contact.probeSucceeded(took)
+	}
 	if b.rtt == 0 {
 		b.rtt = took
 	}

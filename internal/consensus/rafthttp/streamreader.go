@@ -77,9 +77,10 @@ func (r *streamReader) session() error {
 	}
 	defer resp.Body.Close()
 	r.p.cannotRead[r.kind].Store(false)
+	r.p.contact.noteArrival()
 	r.p.activity.succeeded()
 	t.logger.Info("established TCP streaming connection with remote peer", r.fields()...)
-	err = r.read(resp.Body)
+	err = r.read(notingReader{resp.Body, &r.p.contact})
 	if r.p.ctx.Err() != nil {
 		return err
 	}
