@@ -32,6 +32,7 @@ func (n *Node) watchCertificates(ctx context.Context) {
 }
 
 func (n *Node) checkCertificates() {
+	n.member.reporter.certificateExpiry.Store(n.tls.firstExpiry())
 	// The text changes each day.
 	sentence := n.tls.ending(n.out.Clock.Now(), n.out.Metrics)
 	if n.member.Server.Health.SetProblem(base.ProblemCertificate, sentence) && sentence != "" {

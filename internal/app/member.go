@@ -69,6 +69,8 @@ type Outside struct {
 	GitSHA    string        // commit that the binary was built from, for the log
 	Sizes     Sizes
 
+	// Resources measures the process and its disk. If it is nil, their figures are 0.
+	Resources observability.Resources
 	// Notify tells the init daemon that startup is taking a long time. May be nil.
 	Notify func(state string) error
 	// HoldSignals delays signals during an adoption, see lifecycle.HoldSignals. May be nil.
@@ -124,6 +126,8 @@ type Member struct {
 	series  *timeseries.Recorder // nil with --usage-metrics=false
 	records *scrub.Records       // nil without --self-repair
 	traffic *traffic.Meter
+
+	reporter *reporter
 
 	calls    *peerapi.Calls    // this member's requests to Keelson's own peer endpoints
 	verifier *peerapi.Verifier // verifies requests from other members
@@ -377,6 +381,7 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 	}
 	m.Server.Bind(m.replica)
 	m.Server.Health.AddCheck(m.resizeBudget)
+	m.reporter = newReporter(m)
 	m.r.replay.Entries = nil // they would otherwise stay in memory for as long as the member runs
 	return nil
 }

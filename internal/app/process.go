@@ -314,6 +314,7 @@ func outside(sys System, lg *zap.Logger, metrics *observability.Metrics) Outside
 		Args:         sys.Args,
 		GitSHA:       sys.Build.GitSHA,
 		LockDB:       etcddb.Lock,
+		Resources:    observability.OSResources{},
 		Notify:       sys.Notify,
 		Getenv:       getenv(sys.Environ),
 		RunProgram:   sys.RunProgram,

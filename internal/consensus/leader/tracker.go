@@ -48,6 +48,8 @@ type Tracker struct {
 	now   base.MemberID // 0 while no leader is known
 	last  base.MemberID // the most recent known leader
 	since time.Time     // when this member became the leader; zero if it is not the leader
+
+	changes []time.Time // when the leadership last moved to another member, oldest first
 }
 
 // New returns a Tracker that knows of no leader yet.
@@ -127,7 +129,29 @@ func (t *Tracker) note(st replica.State) (appeared bool, before base.MemberID) {
 		}
 		t.last = st.Leader
 	}
+	if before != 0 {
+		t.changes = append(t.changes[max(len(t.changes)+1-maxChanges, 0):], t.cfg.Clock.Now())
+	}
 	return appeared, before
+}
+
+// RecentChanges covers changesPeriod, and counts no further than maxChanges.
+const (
+	changesPeriod = 10 * time.Minute
+	maxChanges    = 100
+)
+
+// RecentChanges returns how often the leadership has moved to another member in the last ten minutes.
+func (t *Tracker) RecentChanges() (n int) {
+	now := t.cfg.Clock.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, at := range t.changes {
+		if now.Sub(at) < changesPeriod {
+			n++
+		}
+	}
+	return n
 }
 
 // maxProofAge limits the age of a proof of leadership when the election timeout is longer than the

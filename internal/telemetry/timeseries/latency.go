@@ -56,3 +56,13 @@ func (c *Counts) quantile(before *Counts, q float64) float64 {
 	}
 	return math.NaN()
 }
+
+// P99Since returns the 99th percentile of the durations that were counted since the given earlier counts, or 0 if
+// there are none.
+func (c *Counts) P99Since(before *Counts) time.Duration {
+	seconds := c.quantile(before, .99)
+	if math.IsNaN(seconds) {
+		return 0
+	}
+	return time.Duration(seconds * float64(time.Second))
+}
