@@ -125,7 +125,7 @@ func Diagnose(survey *keelsonv1.SurveyResponse, now time.Time) *Diagnosis {
 	// Among problems of one level, the order of the rules decides, so causes come before their symptoms.
 	for _, rule := range []func(){
 		c.checkEndpoints, c.checkOpen, c.checkLeader, c.checkCorruption, c.checkQuota, c.checkMembers, c.checkReported,
-		c.checkLinks, c.checkLag, c.checkDiskSpace, c.checkElections, c.checkPeers,
+		c.checkLinks, c.checkLag, c.checkDiskSpace, c.checkElections, c.checkPeers, c.checkRest,
 	} {
 		rule()
 	}
@@ -147,6 +147,25 @@ func Diagnose(survey *keelsonv1.SurveyResponse, now time.Time) *Diagnosis {
 	}
 	d.Summary = c.summarize(d)
 	return d
+}
+
+// checkRest keeps a cluster from counting as healthy merely because no rule explains its state. That happens if the
+// parts of a survey were collected on both sides of a change, or come from a later version.
+func (c *cluster) checkRest() {
+	if slices.ContainsFunc(c.problems, func(p Problem) bool { return p.Level != Info }) {
+		return
+	}
+	p := Problem{
+		Kind: Unknown, Level: Warning, Short: "Status unknown",
+		Steps: []Step{{Title: "Check again in a few seconds.", Text: "If it lasts, read the members' logs."}},
+	}
+	idle := filter(slices.Concat(c.members, c.nonMembers()), func(m *Member) bool { return m.State != Serving })
+	switch {
+	case len(idle) > 0:
+		c.add(p, list(idle)+verb(idle, " does", " do")+" not serve clients", idle...)
+	case !c.isWritable():
+		c.add(p, "the members' reports do not show that the cluster accepts writes")
+	}
 }
 
 func (c *cluster) isWritable() bool {

@@ -42,12 +42,12 @@ func (c *cluster) spaceFact() string {
 	if m == nil {
 		return ""
 	}
-	text := size(m.used())
+	text := size(m.Used())
 	if quota := m.Report.GetQuota(); quota > 0 {
 		text += fmt.Sprintf(" of the %s quota (%d%%)", size(quota), m.percentUsed())
 	}
 	if unused := m.Report.GetDbSize() - m.Report.GetDbSizeInUse(); m.Etcd && unused > m.Report.GetDbSize()/2 {
-		text += fmt.Sprintf("; %s of the file of %s is unused", size(unused), m.Name)
+		text += fmt.Sprintf("; %s of the file on %s is unused", size(unused), m.Name)
 	}
 	return text
 }
@@ -87,7 +87,7 @@ func (c *cluster) certificateFact() string {
 	}
 	left := time.UnixMilli(first.Report.GetCertificateExpiresUnixMs()).Sub(c.now)
 	if left <= 0 {
-		return fmt.Sprintf("one of %s expired %s ago", first.Name, duration(-left))
+		return fmt.Sprintf("one expired %s ago, on %s", duration(-left), first.Name)
 	}
 	return fmt.Sprintf("the first expires in %s, on %s", duration(left), first.Name)
 }

@@ -37,7 +37,7 @@ func Gather(ctx context.Context, endpoints []string, ask Ask) (*keelsonv1.Survey
 	}
 	for i, s := range surveys {
 		switch {
-		case s == best || s.GetClusterId() == 0:
+		case s == best || s.GetClusterId() == 0 || best.GetClusterId() == 0:
 		case s.GetClusterId() != best.GetClusterId():
 			best.ForeignEndpoints = append(best.ForeignEndpoints, endpoints[i])
 		default:
@@ -47,12 +47,13 @@ func Gather(ctx context.Context, endpoints []string, ask Ask) (*keelsonv1.Survey
 
 	var members []*keelsonv1.SurveyedMember
 	var urls []string
+	failures := map[*keelsonv1.SurveyedMember]error{}
 	for _, m := range best.GetMembers() {
 		if m.GetReport() != nil || len(m.GetClientUrls()) == 0 || len(urls) == maxAsked {
 			continue
 		}
 		if i := slices.IndexFunc(endpoints, sameAddress(m.GetClientUrls()[0])); i >= 0 {
-			noteFailure(m, errs[i])
+			failures[m] = errs[i]
 			continue
 		}
 		members, urls = append(members, m), append(urls, m.GetClientUrls()[0])
@@ -62,7 +63,10 @@ func Gather(ctx context.Context, endpoints []string, ask Ask) (*keelsonv1.Survey
 		if s != nil && s.GetClusterId() == best.GetClusterId() {
 			merge(best, s)
 		}
-		noteFailure(members[i], errs[i])
+		failures[members[i]] = errs[i]
+	}
+	for _, m := range best.GetMembers() {
+		noteFailure(m, failures[m])
 	}
 	return best, nil
 }

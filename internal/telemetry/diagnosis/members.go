@@ -187,7 +187,10 @@ func (c *cluster) stateOf(m *Member) State {
 	switch {
 	case m.Report == nil && isIdle(peer):
 		return Waiting
-	case responds || heard || m == c.leader:
+	case responds || heard:
+	case m == c.leader && !missed: // The others run etcd, and go on naming a dead leader for a while.
+		return Unchecked
+	case m == c.leader:
 	case len(m.surveyed.GetClientUrls()) == 0:
 		return NotStarted
 	case !missed:

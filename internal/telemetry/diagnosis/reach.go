@@ -27,12 +27,13 @@ func (c *cluster) checkEndpoints() {
 	if len(foreign) == 0 {
 		return
 	}
+	strangers := safetext.Escape(english.WordSeries(foreign, "and"))
 	c.add(Problem{
 		Kind: OtherCluster, Level: Critical, Short: "Several clusters",
 		Context: "Clients that use these endpoints see different data from one request to the next. " +
 			"The rest of this report describes cluster " + hexID(c.survey.GetClusterId()) + ".",
 		Steps: []Step{{Title: "Correct the list of endpoints, or stop the members that do not belong to the cluster."}},
-	}, "the endpoints belong to different clusters: "+safetext.Escape(strings.Join(foreign, ", "))+" is not in this one")
+	}, strangers+english.PluralWord(len(foreign), " belongs", " belong")+" to a different cluster than the other endpoints")
 }
 
 // checkLeader explains why there is no leader.
@@ -98,7 +99,7 @@ func (c *cluster) explainNoMajority(missing []*Member) {
 			Command: "etcdctl cluster status --endpoints " + endpoints(silent),
 		})
 	}
-	if down := filter(missing, func(m *Member) bool { return !slices.Contains(silent, m) }); len(down) > 0 {
+	if down := slices.Concat(inState(missing, Down), inState(missing, NotStarted)); len(down) > 0 {
 		p.Steps = append(p.Steps, Step{
 			Title: "Start " + list(down) + ".", Text: "No data is lost if " + verb(down, "it comes", "they come") + " back.",
 		})
@@ -107,13 +108,15 @@ func (c *cluster) explainNoMajority(missing []*Member) {
 		p.Steps = append(p.Steps, c.reachStep(silent))
 	}
 	recovery := Step{
-		Title: "Only if their disks are lost for good, recover the cluster from what is left.",
+		Title: "Only if " + verb(missing, "its disk is", "their disks are") +
+			" lost for good, recover the cluster from what is left.",
 		Text: "Stop a surviving member, and run this on its machine. It reports what may be lost, " +
 			"and changes nothing until you confirm.",
 		Command: "etcdutl recover DATA-DIRECTORY", LastResort: true,
 	}
 	if c.survey.GetAutopilot() != nil {
-		recovery.Text = "Start them with empty disks first. The command reports what may be lost, and asks before it acts."
+		recovery.Text = "All machines must be running, with empty disks if need be. " +
+			"The command reports what may be lost, and asks before it acts."
 		recovery.Command = "etcdctl cluster recover"
 	}
 	p.Steps = append(p.Steps, recovery)
@@ -125,6 +128,9 @@ func (c *cluster) describeMissing(missing []*Member) string {
 	if len(inState(missing, Down)) == len(missing) {
 		return list(missing) + verb(missing, " is down", " are down")
 	}
+	if len(inState(missing, Waiting)) == len(missing) {
+		return list(missing) + verb(missing, " is", " are") + " waiting to join"
+	}
 	return list(missing) + verb(missing, " does not respond", " do not respond")
 }
 
@@ -133,15 +139,18 @@ func (c *cluster) failures(members []*Member) string {
 	var b strings.Builder
 	for _, m := range members {
 		failure := fmt.Sprintf("%.200s", safetext.Escape(m.surveyed.GetFailure()))
+		if !strings.HasSuffix(failure, "?") {
+			failure += "."
+		}
 		switch m.surveyed.GetReach() {
 		case keelsonv1.SurveyedMember_UNRESOLVED:
 			fmt.Fprintf(&b, " The host name of %s, %s, does not resolve.", m.Name, m.Host)
 		case keelsonv1.SurveyedMember_TLS_FAILED:
-			fmt.Fprintf(&b, " The TLS handshake with %s fails: %s.", m.Name, failure)
+			fmt.Fprintf(&b, " The TLS handshake with %s fails: %s", m.Name, failure)
 		case keelsonv1.SurveyedMember_STRANGER:
-			fmt.Fprintf(&b, " Something else responds at the address of %s: %s.", m.Name, failure)
+			fmt.Fprintf(&b, " Something else responds at the address of %s: %s", m.Name, failure)
 		case keelsonv1.SurveyedMember_FAILED:
-			fmt.Fprintf(&b, " Asking %s fails: %s.", m.Name, failure)
+			fmt.Fprintf(&b, " Asking %s fails: %s", m.Name, failure)
 		default:
 		}
 	}
@@ -271,7 +280,8 @@ func (c *cluster) explainMissing(m *Member) {
 	if m.isVoter() && c.spareVoters() == 0 {
 		p.Context = strings.TrimSpace(p.Context + " If one more member fails, writes will stop.")
 	}
-	if milliseconds(c.leader.contact(m).GetSilentMs()) >= RemovalDelay {
+	heardRecently := m.SilentMs > 0 && milliseconds(m.SilentMs) < RemovalDelay
+	if milliseconds(c.leader.contact(m).GetSilentMs()) >= RemovalDelay && !heardRecently {
 		p.Steps = append(p.Steps, c.replacementStep(m))
 	}
 	c.add(p, clause, m)
@@ -330,7 +340,8 @@ func (c *cluster) checkLinks() {
 	if len(unreported) > 0 {
 		c.add(Problem{
 			Kind: Unknown, Level: Warning, Short: "No report",
-			Context: "Its disk, its space and its certificates were not checked." + c.failures(unreported),
+			Context: verb(unreported, "Its", "Their") + " disk, space and certificates were not checked." +
+				c.failures(unreported),
 			Steps: []Step{{
 				Title: "Ask again.", Text: "If it lasts, the machine is overloaded, or can be reached in only one direction.",
 				Command: "etcdctl cluster status --endpoints " + endpoints(unreported),

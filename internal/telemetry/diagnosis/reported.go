@@ -150,7 +150,7 @@ func Redact(survey *keelsonv1.SurveyResponse) {
 		for _, p := range m.GetReport().GetProblems() {
 			p.Subject = ""
 			switch base.ProblemKind(p.GetKind()) {
-			case base.ProblemBackups, base.ProblemDamage, base.ProblemKeySource:
+			case base.ProblemBackups, base.ProblemDamage, base.ProblemKeySource, base.ProblemTLSFiles:
 				p.Text = ""
 			default:
 			}

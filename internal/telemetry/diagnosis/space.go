@@ -61,8 +61,8 @@ func (c *cluster) checkCorruption() {
 	}
 }
 
-// used returns the bytes that count toward a member's quota. etcd counts its whole file.
-func (m *Member) used() int64 {
+// Used returns the bytes that count toward a member's quota. etcd counts its whole file.
+func (m *Member) Used() int64 {
 	if m.Etcd {
 		return m.Report.GetDbSize()
 	}
@@ -73,7 +73,7 @@ func (m *Member) percentUsed() int64 {
 	if m.Report.GetQuota() <= 0 {
 		return 0
 	}
-	return int64(100 * float64(m.used()) / float64(m.Report.GetQuota()))
+	return int64(100 * float64(m.Used()) / float64(m.Report.GetQuota()))
 }
 
 // fullest returns the member that is closest to its quota, or nil if no member has reported.
@@ -103,6 +103,13 @@ func (c *cluster) checkQuota() {
 		return
 	}
 
+	// etcd before 3.6 does not report its quota, so only the alarm shows that such a member is the full one.
+	for _, alarm := range alarms {
+		named := c.member(alarm.GetMemberId())
+		if named != nil && named.Etcd && named.Report != nil && named.Report.GetQuota() == 0 {
+			m = named
+		}
+	}
 	p := Problem{Kind: QuotaFull, Level: Critical, Short: "No writes", Context: "Reads and deletes still work."}
 	clause := "the NOSPACE alarm is still raised"
 	if m.percentUsed() >= nearlyFullPercent || m.Report.GetQuota() == 0 && m.Etcd {
