@@ -87,10 +87,7 @@ func NewAutopilot(cfg config.Config, machine Machine) (*Autopilot, error) {
 			_, err := authfile.Load(out.FS, name)
 			return err
 		}
-		c.IsRoot = func(who autopilot.Credentials) bool {
-			file, err := authfile.Load(out.FS, name)
-			return err == nil && file.IsRoot(who.User, who.Password, who.CommonName)
-		}
+		c.IsRoot = rootInFile(&cfg, out.FS)
 	}
 	if err := a.useBackups(&c, out); err != nil {
 		return nil, err
@@ -115,7 +112,7 @@ func (a *Autopilot) Run(ctx context.Context) error {
 }
 
 // Commands returns the handler for the requests of `etcdctl cluster`.
-func (a *Autopilot) Commands() http.Handler { return commandHandler(&a.cfg, a.pilot) }
+func (a *Autopilot) Commands() http.Handler { return a.pilot.CommandHandler(commonName(&a.cfg)) }
 
 // maxPeersBytes limits the file of --peers.
 const maxPeersBytes = 64 << 10

@@ -38,14 +38,16 @@ func (n *Node) buildGRPC() {
 		Cluster:     s.Cluster,
 		Maintenance: maintenance,
 		Versions:    s.Versions,
-		Operations:  operations{n.console, n.member.Conversion, n.member.Backups, n.member.Scrub, s.Operations, who},
-		Auth:        s.Users,
-		Info:        s,
-		Quota:       s.Space,
-		Health:      s.Health,
-		Closed:      &n.member.Closed,
-		Observer:    observer,
-		MaxTxnOps:   int(n.cfg.Limits.MaxTxnOps),
+		Operations: operations{
+			n.console, n.member.Conversion, n.member.Backups, n.member.Scrub, n.member.surveys, s.Operations, who,
+		},
+		Auth:      s.Users,
+		Info:      s,
+		Quota:     s.Space,
+		Health:    s.Health,
+		Closed:    &n.member.Closed,
+		Observer:  observer,
+		MaxTxnOps: int(n.cfg.Limits.MaxTxnOps),
 		Slow: rpc.SlowLog{
 			Logger:   n.out.Logger,
 			Clock:    n.out.Clock,
@@ -98,6 +100,7 @@ type operations struct {
 	*reencrypt.Manager
 	backups
 	scrubbing
+	surveying
 	*opssvc.Service
 	activity
 }

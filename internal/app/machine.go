@@ -9,8 +9,6 @@ import (
 
 	"keelson/internal/config"
 	"keelson/internal/frontend/httpserver"
-	"keelson/internal/ops/autopilot"
-	"keelson/internal/ops/autopilot/control"
 )
 
 // runAutopilot runs the process under --peers until ctx ends or the member fails.
@@ -105,45 +103,4 @@ func (n *Node) serveWithoutMember(h IdleHandlers) {
 	for _, b := range n.metrics {
 		serve(b, h.Metrics, n.tls.forMetrics(b, n.cfg.ClientTLS))
 	}
-}
-
-// withCommands adds the requests of `etcdctl cluster` to the pages of a client URL, if the member runs under autopilot.
-// The pages are nil for a URL that otherwise serves only gRPC.
-func (n *Node) withCommands(pages http.Handler) http.Handler {
-	f := n.out.flight
-	if f == nil {
-		return pages
-	}
-	if pages == nil {
-		pages = http.NotFoundHandler()
-	}
-	commands := n.out.Metrics.Guard.Handler("http", commandHandler(n.cfg, f.pilot))
-	return route(control.Prefix, commands, n.withWaitingReason(pages))
-}
-
-// withWaitingReason makes /readyz fail at once while autopilot keeps clients out. The usual checks would take seconds
-// to find that there is no leader, and would log an error for every probe.
-func (n *Node) withWaitingReason(pages http.Handler) http.Handler {
-	if n.out.flight == nil {
-		return pages
-	}
-	waiting := startingPage(n.member.whyNotAdmitted)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/readyz" && n.member.awaitsAdmission() {
-			waiting(w, r)
-			return
-		}
-		pages.ServeHTTP(w, r)
-	})
-}
-
-// commandHandler returns the handler for the requests of `etcdctl cluster`. As for gRPC, a certificate names a user
-// only with --client-cert-auth.
-func commandHandler(cfg *config.Config, pilot *autopilot.Pilot) http.Handler {
-	return pilot.CommandHandler(func(r *http.Request) string {
-		if !cfg.ClientTLS.ClientCertAuth || r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
-			return ""
-		}
-		return r.TLS.VerifiedChains[0][0].Subject.CommonName
-	})
 }

@@ -33,6 +33,7 @@ import (
 	"keelson/internal/ops/backup/scheduler"
 	"keelson/internal/ops/reencrypt"
 	"keelson/internal/ops/scrub"
+	"keelson/internal/ops/survey"
 	"keelson/internal/server"
 	"keelson/internal/server/admission"
 	"keelson/internal/server/authsvc"
@@ -126,6 +127,7 @@ type Member struct {
 	series  *timeseries.Recorder // nil with --usage-metrics=false
 	records *scrub.Records       // nil without --self-repair
 	traffic *traffic.Meter
+	surveys *survey.Service
 
 	reporter *reporter
 
@@ -380,6 +382,7 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 		return err
 	}
 	m.Server.Bind(m.replica)
+	m.surveys = m.newSurveys()
 	m.Server.Health.AddCheck(m.resizeBudget)
 	m.reporter = newReporter(m)
 	m.r.replay.Entries = nil // they would otherwise stay in memory for as long as the member runs

@@ -3,7 +3,6 @@ package app
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"net/url"
@@ -44,6 +43,9 @@ type Node struct {
 	consoles                []bound
 	fronts                  []*httpserver.Front // for clients and metrics
 	peerFronts              []*httpserver.Front
+
+	open        chan struct{} // closed when clients no longer wait; see acceptClients
+	clientPages http.Handler  // valid once open is closed
 
 	ready, done, closing chan struct{}
 	err                  error          // why the node stopped; valid once done is closed
@@ -89,9 +91,10 @@ type bound struct {
 }
 
 // StartNode opens the listeners, recovers the member and serves it. Peers and metrics are served immediately.
-// Clients can connect immediately, but get responses only once the member is ready.
+// Clients can connect immediately, but until the member is ready, only the survey and /readyz respond.
 func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, err error) {
 	n := &Node{cfg: cfg, out: out, ready: make(chan struct{}), done: make(chan struct{}), closing: make(chan struct{})}
+	n.open = make(chan struct{})
 	defer func() {
 		if err != nil {
 			n.closeListeners()
@@ -129,6 +132,10 @@ func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, e
 // run starts serving clients once the member is ready, and returns when the node fails or is closed.
 func (n *Node) run() {
 	failed := n.member.Server.Failure()
+	if err := n.acceptClients(); err != nil {
+		n.fail(err)
+		return
+	}
 	// Under autopilot the member rejects clients by itself until it is ready, and the listeners must say why.
 	if n.out.flight == nil && !n.awaitReady() {
 		return
@@ -153,26 +160,18 @@ func (n *Node) run() {
 
 // awaitReady waits until the member is ready. It returns false if the node fails or is closed first.
 func (n *Node) awaitReady() bool {
-	stopProbes := func() {}
-	defer func() { stopProbes() }()
-	otherGeneration := n.member.Server.Health.OtherGeneration()
-	for {
-		select {
-		case <-n.member.Ready():
-			return true
-		case <-otherGeneration:
-			stopProbes, otherGeneration = n.serveProbesOnly(), nil
-			continue
-		case err := <-n.member.Server.Failure():
-			n.fail(err)
-		case err := <-n.member.Ended():
-			n.fail(err)
-		case <-n.member.Server.Cluster.Removed():
-			n.fail(nil)
-		case <-n.closing:
-		}
-		return false
+	select {
+	case <-n.member.Ready():
+		return true
+	case err := <-n.member.Server.Failure():
+		n.fail(err)
+	case err := <-n.member.Ended():
+		n.fail(err)
+	case <-n.member.Server.Cluster.Removed():
+		n.fail(nil)
+	case <-n.closing:
 	}
+	return false
 }
 
 func (n *Node) fail(err error) {
@@ -236,7 +235,7 @@ func (n *Node) serveEarly() {
 	n.peerFronts = n.servePeers(route(hosted.RelayPath, relay, n.member.PeerHandler()))
 	conns := httpserver.NewConns(metricsConns).EvictBusy(n.out.Clock)
 	for _, b := range n.metrics {
-		handler := n.withWaitingReason(httpserver.NewMetricsHandler(pages))
+		handler := httpserver.NewMetricsHandler(pages)
 		n.front(b, conns, handler, nil, n.tls.forMetrics(b, n.cfg.ClientTLS))
 	}
 }
@@ -263,67 +262,6 @@ const peerTimeout = 5 * time.Second
 // peerHandshakeTimeout is how long the TLS handshake of another member may take, as in etcd.
 const peerHandshakeTimeout = 10 * time.Second
 
-// logReady is etcd's log line for a member that has begun to serve clients.
-const logReady = "ready to serve client requests"
-
-// serveClients serves clients when the member is ready.
-func (n *Node) serveClients() error {
-	limit, err := observability.DescriptorLimit()
-	if err != nil {
-		return err
-	}
-	if limit <= reservedDescriptors {
-		return fmt.Errorf(
-			"file descriptor limit of etcd process is too low; please set higher than %d, it is %d",
-			reservedDescriptors,
-			limit,
-		)
-	}
-	if err := n.serveConsole(); err != nil {
-		return err
-	}
-	if err := n.openGateway(); err != nil {
-		return err
-	}
-	all, httpOnly := n.withGateway(n.pages()), n.withGateway(n.pages())
-	split := len(n.cfg.Listen.ClientHTTP) > 0
-	if !split {
-		h := n.withCommands(httpserver.NewClientHandler(all))
-		n.otherHTTP2.Store(&h)
-	}
-	conns := httpserver.NewConns(func() int { return max(1, clientConns()-n.consoleConns()) }).EvictIdle(n.out.Clock)
-	for _, b := range n.clients {
-		var pages http.Handler
-		var serve func(net.Listener) error
-		traffic := "grpc+http"
-		switch {
-		case b.httpOnly:
-			pages, traffic = httpserver.NewClientHandler(httpOnly), "http"
-		case split:
-			serve, traffic = n.grpc.Serve, "grpc"
-		default:
-			pages, serve = httpserver.NewClientHandler(all), n.grpc.Serve
-			if b.secure {
-				// On such a port etcd serves gRPC through net/http, which ignores the keepalive flags, so
-				// its clients may ping at any rate.
-				serve = n.grpc.ServeWithoutKeepAlive
-			}
-		}
-		if n.out.flight == nil { // Scripts wait for this line, so autopilot logs it when clients are admitted.
-			n.out.Logger.Info(logReady)
-		}
-		n.front(b, conns, n.withCommands(pages), serve, n.tls.forClients(b))
-		where := []zap.Field{zap.String("traffic", traffic), zap.String("address", b.Addr().String())}
-		if b.plain {
-			n.out.Logger.Info("serving client traffic insecurely; this is strongly discouraged!", where...)
-		}
-		if b.secure {
-			n.out.Logger.Info("serving client traffic securely", where...)
-		}
-	}
-	return nil
-}
-
 func (n *Node) front(
 	b bound,
 	conns *httpserver.Conns,
@@ -333,28 +271,31 @@ func (n *Node) front(
 ) {
 	n.fronts = append(n.fronts, httpserver.Serve(conns.Limit(b.Listener), httpserver.FrontConfig{
 		HTTP: pages, GRPC: serve, AllHTTP2: true, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,
-		MaxConcurrentStreams: int(n.cfg.Limits.MaxConcurrentStreams), RejectGRPC: n.member.rejectsGRPC,
-		Memory: n.member.Memory, Account: activity{n.member}.accounts(),
+		MaxConcurrentStreams: int(n.cfg.Limits.MaxConcurrentStreams), OpenGRPC: n.open,
+		RejectGRPC: func() bool { return n.member.rejectsGRPC() || n.isStranded() },
+		Memory:     n.member.Memory, Account: activity{n.member}.accounts(),
 	}))
 }
 
 func (n *Node) pages() httpserver.Config {
 	s := n.member.Server
 	return httpserver.Config{
-		Health:        s,
-		Problems:      n.member.problemTexts,
-		Observe:       n.out.Metrics,
-		Versions:      s.Versions.All,
-		Metrics:       n.out.Metrics.Handler(n.refreshGauges),
-		Vars:          n.vars,
-		Storage:       s.Health,
-		Closed:        &n.member.Closed,
-		Pprof:         n.cfg.HTTP.Pprof || n.cfg.Log.Debug(),
-		Traces:        n.cfg.Log.Debug(),
-		Guard:         n.out.Metrics.Guard,
-		HostWhitelist: n.cfg.HTTP.HostWhitelist,
-		CORS:          n.cfg.HTTP.CORS,
-		Logger:        n.out.Logger,
+		Health:          s,
+		Problems:        n.member.problemTexts,
+		ClusterProblems: n.member.surveys.Problems,
+		Waiting:         n.member.whyKeptOut,
+		Observe:         n.out.Metrics,
+		Versions:        s.Versions.All,
+		Metrics:         n.out.Metrics.Handler(n.refreshGauges),
+		Vars:            n.vars,
+		Storage:         s.Health,
+		Closed:          &n.member.Closed,
+		Pprof:           n.cfg.HTTP.Pprof || n.cfg.Log.Debug(),
+		Traces:          n.cfg.Log.Debug(),
+		Guard:           n.out.Metrics.Guard,
+		HostWhitelist:   n.cfg.HTTP.HostWhitelist,
+		CORS:            n.cfg.HTTP.CORS,
+		Logger:          n.out.Logger,
 	}
 }
 

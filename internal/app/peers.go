@@ -20,6 +20,7 @@ import (
 	"keelson/internal/consensus/rafthttp"
 	"keelson/internal/ops/lostquorum"
 	"keelson/internal/ops/repair"
+	"keelson/internal/ops/survey"
 )
 
 // peers holds the connections to other members and the client for requests to them.
@@ -105,6 +106,7 @@ func newCalls(random io.Reader) (*peerapi.Calls, error) {
 func (m *Member) withExtensions(h http.Handler) http.Handler {
 	local, v := m.Server.Local(), m.verifier
 	h = route(peerapi.ConfirmPath, m.calls, h)
+	h = route(survey.ReportPath, m.surveys.Surveyor.PeerHandler(v), h)
 	if m.cfg.Scrub.Digests > 0 {
 		h = route(peerapi.DigestsPath, v.Guard(peerapi.DigestsHandler(local)), h)
 	}

@@ -12,8 +12,10 @@ import (
 	"keelson/internal/base/errs"
 	"keelson/internal/consensus/replica"
 	"keelson/internal/ops/autopilot"
+	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/ops/lostquorum"
 	"keelson/internal/ops/repair"
+	"keelson/internal/ops/survey"
 	"keelson/internal/server/closure"
 	"keelson/internal/server/membersvc"
 	"keelson/internal/state/auth"
@@ -133,12 +135,10 @@ func isClosed(c <-chan struct{}) bool {
 
 func (p *piloted) IsRemoved(id base.MemberID) bool { return p.m.r.machine.Members.IsRemoved(id) }
 
-func (p *piloted) IsRoot(c autopilot.Credentials) bool {
+func (p *piloted) IsRoot(c control.Credentials) bool {
 	users := p.m.r.machine.Auth.View()
-	if c.User == "" {
-		return c.CommonName != "" && users.HasRole(c.CommonName, auth.Root)
-	}
-	return c.Password != "" && users.CheckPassword(c.User, c.Password) == nil && users.HasRole(c.User, auth.Root)
+	name, ok := survey.Identify(users, c)
+	return ok && users.HasRole(name, auth.Root)
 }
 
 func (p *piloted) Dial(id base.MemberID, urls []string) {
@@ -239,6 +239,14 @@ func (m *Member) awaitsAdmission() bool {
 		m.out.Logger.Info(logReady)
 	}
 	return false
+}
+
+// whyKeptOut returns the reason why autopilot keeps clients out, or "" if it does not.
+func (m *Member) whyKeptOut() string {
+	if !m.awaitsAdmission() {
+		return ""
+	}
+	return m.whyNotAdmitted()
 }
 
 func (m *Member) whyNotAdmitted() string {

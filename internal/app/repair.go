@@ -107,7 +107,8 @@ func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 		h := IdleHandlers{Peers: peers, Clients: probes, Metrics: probes}
 		if f := out.flight; f != nil {
 			h.Peers = route(autopilot.PeerPath, f.pilot.PeerHandler(), peers)
-			h.Clients = out.Metrics.Guard.Handler("http", route(control.Prefix, commandHandler(n.cfg, f.pilot), probes))
+			commands := f.pilot.CommandHandler(commonName(n.cfg))
+			h.Clients = out.Metrics.Guard.Handler("http", route(control.Prefix, commands, probes))
 		}
 		n.serveWithoutMember(h)
 	}

@@ -101,6 +101,10 @@ func (c *ctl) cause(ctx context.Context, settings *tls.Config, endpoint string) 
 	if err != nil {
 		return cmp.Or(c.storageCause(ctx, settings, endpoint), err.Error())
 	}
+	if deadline, ok := ctx.Deadline(); ok {
+		// A member that is not ready lets the connection wait, so leave time to ask it for the reason.
+		_ = conn.SetReadDeadline(deadline.Add(-causeTimeout / 4)) // fails only if deadlines are not supported
+	}
 	header := make([]byte, 9) // of the server's SETTINGS frame
 	_, err = io.ReadFull(conn, header)
 	if err == nil && header[3] == 4 {

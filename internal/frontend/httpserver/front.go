@@ -43,6 +43,8 @@ type FrontConfig struct {
 	// RejectGRPC reports whether new connections from gRPC clients should be closed immediately. Clients
 	// that offer HTTP/1.1, such as probes, are still served. RejectGRPC may be nil.
 	RejectGRPC func() bool
+	// OpenGRPC delays the connections for GRPC until it is closed. If it is nil, they are served at once.
+	OpenGRPC <-chan struct{}
 	// Secure is nil for a listener without TLS.
 	Secure           *Secure
 	HandshakeTimeout time.Duration // 0 means DefaultHandshakeTimeout
@@ -267,8 +269,11 @@ func (f *Front) route(c net.Conn, charged *accounted) {
 		return
 	}
 	known, to := f.identify(c)
+	if to == f.grpcConn && (f.rejectsGRPC(known) || !f.awaitGRPC(known)) {
+		to = nil
+	}
 	f.untrack(c)
-	if to == nil || to == f.grpcConn && f.rejectsGRPC(known) {
+	if to == nil {
 		_ = c.Close()
 		return
 	}

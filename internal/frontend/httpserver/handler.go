@@ -1,6 +1,7 @@
 package httpserver
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -23,6 +24,11 @@ type Config struct {
 	Health Health
 	// Problems describes the problems of the member, for the verbose output of /readyz.
 	Problems func() []string
+	// ClusterProblems describes the problems of the whole cluster. It may ask other members, so it is called only for
+	// /readyz?verbose. It may be nil.
+	ClusterProblems func(context.Context) []string
+	// Waiting returns why the member has not served clients yet, or "" once it has. It may be nil.
+	Waiting func() string
 	// Storage says whether the member can do its job. It may be nil.
 	Storage StorageHealth
 	// Closed holds the reasons why the member serves no clients. It may be nil.
@@ -89,7 +95,7 @@ func (c *Config) installHealth(mux *http.ServeMux, costly *costlyPages) {
 	installProbe(mux, probe{kind: "livez", checks: livezChecks(c.Health), observe: c.Observe, lg: c.Logger})
 	installProbe(mux, probe{
 		kind: "readyz", checks: readyzChecks(c.Health), storage: c.Storage, notes: c.Problems,
-		closed: c.Closed, observe: c.Observe, lg: c.Logger,
+		cluster: c.ClusterProblems, waiting: c.Waiting, closed: c.Closed, observe: c.Observe, lg: c.Logger,
 	})
 }
 

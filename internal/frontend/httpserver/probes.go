@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"keelson/internal/base/safetext"
 	"keelson/internal/config"
 	"keelson/internal/server/closure"
 	"keelson/internal/state/alarm"
@@ -53,9 +54,11 @@ type probe struct {
 	kind    string // "livez"
 	path    string // "/livez/serializable_read"
 	checks  []check
-	storage StorageHealth   // checked before the others; may be nil
-	closed  *closure.Set    // its reasons are listed only while they apply; may be nil
-	notes   func() []string // additional lines; may be nil
+	storage StorageHealth                  // checked before the others; may be nil
+	closed  *closure.Set                   // its reasons are listed only while they apply; may be nil
+	notes   func() []string                // additional lines; may be nil
+	cluster func(context.Context) []string // Config.ClusterProblems; may be nil
+	waiting func() string                  // Config.Waiting; may be nil
 	observe HealthObserver
 	lg      *zap.Logger
 }
@@ -80,12 +83,19 @@ func (p *probe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	q := r.URL.Query()
+	if reason := p.waitingReason(); reason != "" {
+		// The checks would take seconds to find that there is no leader, and would log an error for every probe.
+		w.Header().Set(config.StorageProblemHeader, safetext.Escape(reason))
+		http.Error(w, strings.TrimSuffix(reason+"\n"+p.clusterLines(r), "\n"), http.StatusServiceUnavailable)
+		return
+	}
 	lines, ok := p.run(r.Context(), w.Header(), q["exclude"])
 	if p.notes != nil {
 		for _, note := range p.notes() {
 			lines += "[!]" + note + "\n"
 		}
 	}
+	lines += p.clusterLines(r)
 	if !ok {
 		http.Error(w, lines, http.StatusServiceUnavailable)
 		p.lg.Error(
@@ -108,6 +118,25 @@ func (p *probe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		zap.String("reason", lines),
 		zap.Int("status-code", http.StatusOK),
 	)
+}
+
+func (p *probe) waitingReason() string {
+	if p.waiting == nil {
+		return ""
+	}
+	return p.waiting()
+}
+
+// clusterLines returns a line for each problem of the cluster, if the request is verbose. Ordinary probes must not
+// depend on other members.
+func (p *probe) clusterLines(r *http.Request) (lines string) {
+	if p.cluster == nil || !r.URL.Query().Has("verbose") {
+		return ""
+	}
+	for _, sentence := range p.cluster(r.Context()) {
+		lines += "[!]cluster: " + safetext.Escape(sentence) + "\n"
+	}
+	return lines
 }
 
 // run runs the checks that are not excluded, one after the other. It also reports a failed storage check in

@@ -356,6 +356,10 @@ func (m *fakeMember) Series(context.Context, *keelsonv1.SeriesRequest) (*keelson
 	return &keelsonv1.SeriesResponse{}, m.called("Series")
 }
 
+func (m *fakeMember) Survey(context.Context, *keelsonv1.SurveyRequest) (*keelsonv1.SurveyResponse, error) {
+	return &keelsonv1.SurveyResponse{}, m.called("Survey")
+}
+
 func (m *fakeMember) ConsoleCode(
 	context.Context,
 	*keelsonv1.ConsoleCodeRequest,

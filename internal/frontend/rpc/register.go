@@ -81,6 +81,7 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 	local.register(t, s)
 
 	s = newService(g, hot.slow, "keelson.v1.Operations")
+	guardedUnary(s, "Survey", d.Operations.Survey)
 	guardedUnary(s, "EncryptionStatus", d.Operations.EncryptionStatus)
 	unary(s, "RotateKeys", d.Operations.RotateKeys)
 	guardedUnary(s, "RevisionAt", d.Operations.RevisionAt)

@@ -15,60 +15,31 @@ import (
 	"github.com/dustin/go-humanize"
 	"go.uber.org/zap"
 
+	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
 	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/ops/backup"
 	"keelson/internal/ops/lostquorum"
 	"keelson/internal/ops/restore"
+	surveys "keelson/internal/ops/survey"
 )
 
-const (
-	maxCommandBytes = 1 << 20
-	// wrongPasswordPause slows down the guessing of passwords, which are checked one at a time.
-	wrongPasswordPause = 100 * time.Millisecond
-)
-
-// Credentials identify the sender of a command.
-type Credentials struct {
-	User, Password string
-	// CommonName is the name in the client's verified certificate, or "" if certificates do not name users.
-	CommonName string
-}
+const maxCommandBytes = 1 << 20
 
 // CommandHandler returns the handler for control.Prefix on the client URLs. The given function returns the common name
-// for Credentials.
+// for the credentials.
 func (p *Pilot) CommandHandler(commonName func(*http.Request) string) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c := Credentials{CommonName: commonName(r)}
-		c.User, c.Password, _ = r.BasicAuth()
-		result, err := p.command(r, c)
-		if err == nil {
-			writeJSON(w, http.StatusOK, result)
-			return
-		}
-		code := http.StatusConflict
-		switch err.Kind {
-		case control.Invalid:
-			code = http.StatusBadRequest
-		case control.Denied:
-			code = http.StatusUnauthorized
-		case control.NotYet, control.Elsewhere:
-			code = http.StatusServiceUnavailable
-		default:
-		}
-		writeJSON(w, code, err)
-	})
+	return control.Handler(commonName, p.command)
 }
+
+// Throttle returns the limit on guessing passwords, which all handlers of the process should share.
+func (p *Pilot) Throttle() *control.Throttle { return p.throttle }
 
 func invalid(format string, args ...any) *control.Error {
 	return &control.Error{Kind: control.Invalid, Message: fmt.Sprintf(format, args...)}
 }
 
-func (p *Pilot) command(r *http.Request, c Credentials) (any, *control.Error) {
-	// Browsers name the origin of every POST, and a web page must not be able to create a cluster.
-	if r.Method != http.MethodPost || r.Header.Get("Origin") != "" {
-		return nil, invalid("cluster commands are POST requests, and cannot be sent from a web page")
-	}
+func (p *Pilot) command(r *http.Request, c control.Credentials) (any, *control.Error) {
 	ctx := r.Context()
 	s, err := p.authorizedSurvey(ctx, c)
 	if err != nil {
@@ -77,6 +48,8 @@ func (p *Pilot) command(r *http.Request, c Credentials) (any, *control.Error) {
 	switch r.URL.Path {
 	case control.StatusPath:
 		return s.describe(), nil
+	case control.SurveyPath: // A running member serves this path itself.
+		return surveys.Encode(&keelsonv1.SurveyResponse{Autopilot: asMessage(s.describe())})
 	case control.InitPath:
 		var req control.Init
 		if err := decodeCommand(r, &req); err != nil {
@@ -106,12 +79,12 @@ func decodeCommand(r *http.Request, v any) *control.Error {
 
 // authorizedSurvey checks the credentials and then surveys the peers. A peer that has neither users nor a users file
 // cannot check them, so it serves commands only if no other peer has authentication enabled.
-func (p *Pilot) authorizedSurvey(ctx context.Context, c Credentials) (*survey, *control.Error) {
+func (p *Pilot) authorizedSurvey(ctx context.Context, c control.Credentials) (*survey, *control.Error) {
 	self, m := p.selfAndMember()
 	hasUsers := m != nil && self.Auth
 	if hasUsers || p.cfg.IsRoot != nil {
 		isRoot := func() bool { return p.cfg.IsRoot != nil && p.cfg.IsRoot(c) || hasUsers && m.IsRoot(c) }
-		if !p.checkCredentials(ctx, c, isRoot) {
+		if !p.throttle.Check(ctx, c, isRoot) {
 			return nil, denial(self, c)
 		}
 		return p.survey(ctx), nil
@@ -126,7 +99,7 @@ func (p *Pilot) authorizedSurvey(ctx context.Context, c Credentials) (*survey, *
 }
 
 // denial explains why credentials were not accepted.
-func denial(self *status, c Credentials) *control.Error {
+func denial(self *status, c control.Credentials) *control.Error {
 	message := "this command needs a user with the root role; pass --user or a client certificate"
 	switch {
 	case self.Misconfigured != "":
@@ -138,23 +111,6 @@ func denial(self *status, c Credentials) *control.Error {
 		message = "the user name or the password is wrong, or that user does not have the root role"
 	}
 	return &control.Error{Kind: control.Denied, Message: message}
-}
-
-func (p *Pilot) checkCredentials(ctx context.Context, c Credentials, isRoot func() bool) bool {
-	if c.Password == "" {
-		return isRoot()
-	}
-	select {
-	case p.checking <- struct{}{}:
-		defer func() { <-p.checking }()
-	case <-ctx.Done():
-		return false
-	}
-	if isRoot() {
-		return true
-	}
-	p.life.Sleep(p.life.Context(), wrongPasswordPause)
-	return false
 }
 
 // checkAllEmpty returns an error unless a cluster may be created without giving up any data.

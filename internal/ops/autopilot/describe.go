@@ -2,14 +2,43 @@ package autopilot
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/dustin/go-humanize/english"
 
+	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/state/membership"
 )
+
+// Describe asks all peers, and returns their state for a survey of the members. It checks no credentials.
+func (p *Pilot) Describe(ctx context.Context) *keelsonv1.AutopilotStatus {
+	return asMessage(p.survey(ctx).describe())
+}
+
+func asMessage(st *control.Status) *keelsonv1.AutopilotStatus {
+	// Invalid UTF-8, as in the name of a directory, would make the whole survey impossible to encode.
+	valid := func(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
+	out := &keelsonv1.AutopilotStatus{Healthy: st.Healthy, Open: st.Open, Summary: valid(st.Summary)}
+	for _, peer := range st.Peers {
+		entry := &keelsonv1.AutopilotPeer{
+			Url: valid(peer.URL), Listed: peer.Listed, Name: valid(peer.Name),
+			State: string(peer.State), Reason: valid(peer.Reason),
+		}
+		if st.Cluster == "" || peer.Cluster == st.Cluster {
+			entry.MemberId, _ = strconv.ParseUint(peer.Member, 16, 64) // The ID is 0 if the peer has no data.
+		}
+		for _, dir := range peer.Kept {
+			entry.Kept = append(entry.Kept, valid(dir))
+		}
+		out.Peers = append(out.Peers, entry)
+	}
+	return out
+}
 
 // describe returns the result of `etcdctl cluster status`.
 func (s *survey) describe() *control.Status {

@@ -13,6 +13,7 @@ import (
 	"keelson/internal/base/vfs"
 	"keelson/internal/consensus/bootstrap"
 	"keelson/internal/consensus/replica"
+	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/ops/backup"
 	"keelson/internal/state/membership"
 	"keelson/internal/storage/datadir"
@@ -48,7 +49,7 @@ type Config struct {
 	CanDecrypt bool
 	// IsRoot checks credentials against --auth-file, and CheckUsers returns what is wrong with that file. Both are nil
 	// without that flag.
-	IsRoot     func(Credentials) bool
+	IsRoot     func(control.Credentials) bool
 	CheckUsers func() error
 
 	// HTTP sends requests to peers, each of which may take up to Timeout.
@@ -85,7 +86,7 @@ type Member interface {
 	Info() Info
 	IsRemoved(base.MemberID) bool
 	// IsRoot reports whether the credentials belong to a stored user with the root role.
-	IsRoot(Credentials) bool
+	IsRoot(control.Credentials) bool
 	// Dial makes raft connect to another member at the given URLs, whatever the membership says.
 	Dial(id base.MemberID, urls []string)
 	// Progress returns the state of replication, or false if this member is not the leader. RecentActive is set only

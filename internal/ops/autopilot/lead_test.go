@@ -10,6 +10,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/consensus/replica"
+	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/state/membership"
 	"keelson/internal/testing/fakeclock"
 )
@@ -22,13 +23,13 @@ type fakeMember struct {
 	stopped  bool
 }
 
-func (m *fakeMember) Info() Info                      { return m.info }
-func (m *fakeMember) IsRemoved(id base.MemberID) bool { return id == 0xdead }
-func (m *fakeMember) IsRoot(c Credentials) bool       { return c.Password == "stored" }
-func (m *fakeMember) Reclaim(context.Context) error   { return nil }
-func (m *fakeMember) Dial(base.MemberID, []string)    {}
-func (m *fakeMember) Ended() <-chan error             { return nil }
-func (m *fakeMember) Stop()                           { m.stopped = true }
+func (m *fakeMember) Info() Info                        { return m.info }
+func (m *fakeMember) IsRemoved(id base.MemberID) bool   { return id == 0xdead }
+func (m *fakeMember) IsRoot(c control.Credentials) bool { return c.Password == "stored" }
+func (m *fakeMember) Reclaim(context.Context) error     { return nil }
+func (m *fakeMember) Dial(base.MemberID, []string)      {}
+func (m *fakeMember) Ended() <-chan error               { return nil }
+func (m *fakeMember) Stop()                             { m.stopped = true }
 
 func (m *fakeMember) Progress(context.Context) (replica.Progress, bool) {
 	return m.progress, m.progress.Term != 0

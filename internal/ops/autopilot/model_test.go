@@ -18,6 +18,7 @@ import (
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/consensus/bootstrap"
 	"keelson/internal/consensus/replica"
+	"keelson/internal/ops/autopilot/control"
 	"keelson/internal/ops/lostquorum"
 	"keelson/internal/state/membership"
 	"keelson/internal/storage/checkpoint"
@@ -683,8 +684,8 @@ func (p *process) Apply(_ context.Context, term base.Term, members []membership.
 	return nil
 }
 
-func (p *process) IsRoot(Credentials) bool       { return false }
-func (p *process) Reclaim(context.Context) error { return nil }
+func (p *process) IsRoot(control.Credentials) bool { return false }
+func (p *process) Reclaim(context.Context) error   { return nil }
 
 func (p *process) Dial(base.MemberID, []string) {}
 func (p *process) Ended() <-chan error          { return nil }

@@ -44,10 +44,11 @@ type Pilot struct {
 	life    *lifecycle.Group
 	backups *backupWatcher // nil without a repository
 	orders  chan submission
-	// uploading and checking hold a token while a snapshot is received and while a password is checked.
-	uploading, checking chan struct{}
-	closed              atomic.Bool // the member's cluster has not opened yet
-	vetted              atomic.Bool // a survey since the member started has shown no reason to stop it
+	// uploading holds a token while a snapshot is received.
+	uploading chan struct{}
+	throttle  *control.Throttle
+	closed    atomic.Bool // the member's cluster has not opened yet
+	vetted    atomic.Bool // a survey since the member started has shown no reason to stop it
 
 	// These fields belong to the goroutine that calls Run. There is a member, or a halt, or the disk is empty.
 	member    Member
@@ -106,8 +107,8 @@ func New(cfg Config) *Pilot {
 		life:      lifecycle.New(cfg.Clock),
 		orders:    make(chan submission),
 		uploading: make(chan struct{}, 1),
-		checking:  make(chan struct{}, 1),
 	}
+	p.throttle = control.NewThrottle(p.life)
 	if cfg.Store != nil {
 		p.backups = &backupWatcher{
 			repository: backup.NewRepository(cfg.Store, cfg.BackupKey), readable: cfg.BackupKey == nil || cfg.CanDecrypt,

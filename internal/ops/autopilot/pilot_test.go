@@ -531,7 +531,7 @@ func TestAuthorization(t *testing.T) {
 	} {
 		onBench(t, c.name, edited(c.picture, c.edit), func(b *bench) {
 			if c.hasFile {
-				b.cfg.IsRoot = func(c Credentials) bool { return c.Password == "filed" }
+				b.cfg.IsRoot = func(c control.Credentials) bool { return c.Password == "filed" }
 			}
 			b.fly()
 			wantText(b.t, "status", b.send(control.StatusPath, "", c.prepare), c.want)
