@@ -207,3 +207,13 @@ Keelson. Lease checkpoints are always persisted.
 
 // markdown replaces each ´ with a backquote, which a raw string literal cannot contain.
 func markdown(s string) string { return strings.ReplaceAll(s, "´", "`") }
+
+func TestIntroductionNamesRealFlags(t *testing.T) {
+	help := HelpText()
+	for word := range strings.FieldsSeq(introduction) {
+		flag := strings.TrimSuffix(word, ",")
+		if strings.HasPrefix(flag, "--") && !strings.Contains(help, "\n  "+flag+" '") {
+			t.Errorf("the introduction of --help names %s, which is not in the list of flags", flag)
+		}
+	}
+}

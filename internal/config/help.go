@@ -5,6 +5,27 @@ import (
 	"strings"
 )
 
+// introduction precedes the usage message for --help. Its flags fit on the first screen of a pager.
+const introduction = `This is Keelson, a drop-in replacement for etcd. Most members need only:
+
+  --name NAME                    this member's name, unique in the cluster
+  --data-dir DIR                 where to store the data
+  --listen-client-urls URLS      where to listen for clients
+  --advertise-client-urls URLS   how clients reach this member
+  --peers URLS                   the peer URLs of all members; once they run,
+                                 'etcdctl cluster init' creates the cluster
+  --certs-dir DIR                certificates for TLS, from 'etcdutl certs'
+  --auto-compaction-retention D  how much history to keep, such as 1h
+  --quota-backend-bytes N        the limit on data and history (default: 2 GiB)
+  --backup-url URL               where to store automatic backups
+  --encryption-key file:PATH     the key that encrypts the data directory
+  --listen-console-urls URLS     where to serve the web console
+  --listen-metrics-urls URLS     where to serve metrics and health checks
+
+etcd's flags, such as --initial-cluster, work too. All flags are listed below.
+
+`
+
 // UsageText returns the short usage message, which is printed to stderr for --help and after an invalid flag.
 func UsageText() string {
 	return `Usage:

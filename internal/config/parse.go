@@ -96,7 +96,7 @@ func Parse(in Input) (Config, Outcome) {
 	p.registerFormers()
 	if err := p.flags.Parse(in.Args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
-			return p.c, Outcome{Done: true, Stderr: stderr.String(), Stdout: HelpText()}
+			return p.c, Outcome{Done: true, Stderr: introduction + stderr.String(), Stdout: HelpText()}
 		}
 		return p.c, Outcome{Done: true, Code: 2, Stderr: stderr.String()}
 	}
