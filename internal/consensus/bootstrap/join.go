@@ -37,7 +37,8 @@ func (s *starter) join(ctx context.Context, initial config.InitialCluster) (Plan
 	}
 	names, err := s.matchMembers(ctx, local, existing)
 	if err != nil {
-		return Plan{}, fmt.Errorf("error validating peerURLs %s: %w", describe(cluster, existing), err)
+		err = fmt.Errorf("error validating peerURLs %s: %w", describe(cluster, existing), err)
+		return Plan{}, s.membersDiffer(err, local, existing)
 	}
 	var own base.MemberID
 	for i := range existing {
@@ -121,12 +122,14 @@ func (s *starter) askMembers(
 	timeout time.Duration,
 	lg *zap.Logger,
 ) ([]membership.Member, base.ClusterID, error) {
+	var last error
 	for _, u := range urls {
 		asking, cancel := withTimeout(ctx, s.Clock, timeout)
 		ms, cluster, err := s.Peers.Members(asking, u)
 		cancel()
 		if err != nil {
 			lg.Warn("failed to get cluster response", zap.String("address", u+"/members"), zap.Error(err))
+			last = err
 			continue
 		}
 		if len(ms) == 0 {
@@ -137,7 +140,7 @@ func (s *starter) askMembers(
 	if err := ctx.Err(); err != nil {
 		return nil, 0, context.Cause(ctx)
 	}
-	return nil, 0, errors.New("could not retrieve cluster information from the given URLs")
+	return nil, 0, noMemberResponded(urls, last)
 }
 
 // matchMembers finds, for each existing member, the configured member with the same peer URLs. It

@@ -2,6 +2,7 @@ package bootstrap
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"keelson/internal/base/errs"
 	"keelson/internal/state/membership"
 	"keelson/internal/testing/fakeclock"
 )
@@ -189,6 +191,24 @@ func TestResolveRetries(t *testing.T) {
 			tries != min(row.failures, 30)+1 && row.want == "" {
 			t.Errorf("%d failures: got %q after %v and %d attempts, want %q within the timeout",
 				row.failures, got, passed, tries, row.want)
+		}
+	}
+}
+
+func TestJoinAdvice(t *testing.T) {
+	for _, row := range []struct{ initial, want string }{
+		{"c=http://10.0.0.3:1,b=http://10.0.0.2:1",
+			"use --initial-cluster=a=http://10.0.0.1:1,b=http://10.0.0.2:1,c=http://10.0.0.3:1"},
+		{"c=http://10.0.0.4:1,b=http://10.0.0.2:1", "add this member with etcdctl member add"},
+		{"c=http://10.0.0.3:1,x=https://10.0.0.9:1", "--certs-dir"},
+		{"c=http://10.0.0.3:1", "use the value that etcdctl member add printed"},
+	} {
+		d := deps()
+		d.Peers = running()
+		_, err := Decide(t.Context(), parsed(t, "--name=c --initial-cluster-state=existing --initial-cluster="+row.initial), d)
+		advice, ok := errors.AsType[*errs.Advice](err)
+		if !ok || !strings.Contains(advice.Next, row.want) {
+			t.Errorf("joining with %s: got %v with the advice %#v, want %q", row.initial, err, advice, row.want)
 		}
 	}
 }
