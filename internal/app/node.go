@@ -74,7 +74,7 @@ func startLogged(ctx context.Context, cfg *config.Config, out Outside) (*Node, e
 	}
 	n, err := StartNode(ctx, cfg, out)
 	if err != nil {
-		out.Logger.Error("bootstrap failed", zap.Error(err))
+		withoutStack(out.Logger).Error("bootstrap failed", zap.Error(err))
 		return nil, err
 	}
 	// Rebuilding the index temporarily takes twice the memory of the index. Return the excess to the operating system.

@@ -152,7 +152,7 @@ func run(
 	}
 	switch {
 	case out.Fatal != nil:
-		lg.Log(zap.FatalLevel, out.Fatal.Msg, out.Fatal.Fields...)
+		withoutStack(lg).Log(zap.FatalLevel, out.Fatal.Msg, out.Fatal.Fields...)
 		return Exit{Code: 1}, out.Fatal
 	case out.Err != nil:
 		lg.Warn("failed to verify flags", zap.Error(out.Err))
@@ -258,7 +258,7 @@ func runMember(ctx context.Context, cfg config.Config, out Outside, start StartF
 			return nil // a signal during a repair
 		}
 		if !waitsForSpace(err, cfg, out) && !logDiscoveryUsedUp(lg, err) {
-			lg.Fatal("discovery failed", zap.Error(err)) // etcd logs this for all other startup errors
+			withoutStack(lg).Fatal("discovery failed", zap.Error(err)) // etcd logs this for all other startup errors
 		}
 		return err
 	}
@@ -379,6 +379,12 @@ func notifyReady(notify func(state string) error, lg *zap.Logger) {
 		return
 	}
 	lg.Info("successfully notified init daemon")
+}
+
+// withoutStack returns a logger for startup errors. Their stack trace is the same whatever the cause, and makes a
+// mistake in the configuration look like a crash.
+func withoutStack(lg *zap.Logger) *zap.Logger {
+	return lg.WithOptions(zap.AddStacktrace(zap.LevelEnablerFunc(func(zapcore.Level) bool { return false })))
 }
 
 // noExit keeps zap from exiting the process after it logs a fatal message.

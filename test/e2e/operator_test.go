@@ -185,6 +185,9 @@ func TestTakenPort(t *testing.T) {
 		!strings.Contains(second.Log.String(), m.clientAddr+": bind: address already in use") {
 		t.Errorf("a second process on the same port ended with %v:\n%s", second.Cmd.ProcessState, second.Log.Tail(10))
 	}
+	if strings.Contains(second.Log.String(), `"stacktrace"`) {
+		t.Errorf("a port that is taken was logged with a stack trace:\n%s", second.Log.Tail(10))
+	}
 }
 
 // TestUnusableDataDir checks that the error names the unusable directory and gives the reason.
