@@ -35,6 +35,7 @@ func main() {
 	}
 	if fd := int(os.Stdin.Fd()); term.IsTerminal(fd) {
 		p.ReadPassword = func() (string, error) { return readPassword(fd) }
+		p.RawStdin = func() (func(), error) { return makeRaw(fd) }
 	}
 	if fd := int(os.Stderr.Fd()); term.IsTerminal(fd) {
 		p.StderrWidth = func() int { return columns(fd) }
@@ -66,6 +67,15 @@ func readPassword(fd int) (string, error) {
 	}()
 	password, err := term.ReadPassword(fd)
 	return string(password), err
+}
+
+// makeRaw puts a terminal into raw mode, and returns a function that restores its previous state.
+func makeRaw(fd int) (restore func(), err error) {
+	state, err := term.MakeRaw(fd)
+	if err != nil {
+		return nil, err
+	}
+	return func() { _ = term.Restore(fd, state) }, nil // fails only if the terminal is gone
 }
 
 // columns returns the current width of a terminal.

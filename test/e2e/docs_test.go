@@ -228,9 +228,6 @@ func (sh *shell) enter(command string) string {
 			t.Fatalf("%s exited with %v before it was ready", name, p.Cmd.ProcessState)
 		}
 	}
-	if strings.Contains(command, "--endpoints=") { // etcdctl rejects a flag together with its variable
-		command = "(unset ETCDCTL_ENDPOINTS; " + command + ")"
-	}
 	first := ""
 	for end := time.Now().Add(patience / 2); ; {
 		printed, code := sh.run(command)

@@ -21,6 +21,19 @@ func Width(out io.Writer) int {
 	return 160
 }
 
+// Height returns the number of rows of the terminal that out writes to, or 0 if out is not a terminal.
+func Height(out io.Writer) int {
+	f, ok := out.(*os.File)
+	if !ok {
+		return 0
+	}
+	_, height, err := term.GetSize(int(f.Fd()))
+	if err != nil {
+		return 0
+	}
+	return height
+}
+
 // narrowest is the width below which Fit does not cut a column.
 const narrowest = 16
 

@@ -19,7 +19,7 @@
 //
 // A few commands start goroutines. `endpoint health` starts one per endpoint, an interactive watch starts
 // one for stdin and one per watch, and the load tests start one per client. Other commands use a goroutine
-// to wait for interrupts or to report progress.
+// to wait for interrupts or keys, or to report progress.
 //
 // Long-running commands use bounded memory: make-mirror holds one page or one watch response at a
 // time, and a load test holds one key per client. `snapshot save` writes to FILE.part and renames

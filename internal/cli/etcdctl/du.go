@@ -2,9 +2,12 @@ package etcdctl
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -45,16 +48,18 @@ a second per million keys, and has no timeout unless --command-timeout is set.`,
 				return badArguments("%v", err)
 			}
 			r.Fresh = fresh
-			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
-				counting, cancel := c.limitedByFlag(cmd)
-				defer cancel()
-				a, err := keelsonv1.NewOperationsClient(client.ActiveConnection()).Usage(counting, r)
-				if err != nil {
-					return endpointError(ctx, client, client.Endpoints()[0], "du", err)
-				}
-				f.Sort(a)
-				return c.out.print(&usageResult{a, &f, c.Clock.Now(), c.width()})
-			})
+			client, err := c.connect(cmd)
+			if err != nil {
+				return err
+			}
+			ctx, cancel := c.limitedByFlag(cmd)
+			defer cancel()
+			a, err := c.usage(ctx, client, r)
+			if err != nil {
+				return err
+			}
+			f.Sort(a)
+			return c.out.print(&usageResult{a, &f, c.Clock.Now(), c.width(), c.height()})
 		}),
 	}
 	f.Register(cmd.Flags())
@@ -62,16 +67,53 @@ a second per million keys, and has no timeout unless --command-timeout is set.`,
 	return cmd
 }
 
+// usage gets the report from any member that responds. If that member runs etcd, as some do during a migration, it
+// tries each endpoint in turn.
+func (c *ctl) usage(
+	ctx context.Context,
+	client *clientv3.Client,
+	r *keelsonv1.UsageRequest,
+) (*keelsonv1.UsageResponse, error) {
+	var from peer.Peer
+	a, err := operationsOf(client).Usage(ctx, r, grpc.Peer(&from))
+	endpoints := client.Endpoints()
+	switch {
+	case err == nil:
+		return a, nil
+	case isUnimplemented(err):
+	case len(endpoints) == 1:
+		return nil, endpointError(ctx, client, endpoints[0], "du", err)
+	case from.Addr != nil:
+		return nil, endpointError(ctx, client, from.Addr.String(), "du", err)
+	default:
+		return nil, err // no member was reached
+	}
+	var failures []error
+	err = c.firstMember(endpoints, func(limited context.Context, member *clientv3.Client) error {
+		var err error
+		a, err = operationsOf(member).Usage(ctx, r)
+		if err != nil {
+			failures = append(failures, endpointError(limited, member, member.Endpoints()[0], "du", err))
+		}
+		return err
+	})
+	if err != nil && len(failures) > 0 {
+		return nil, errors.Join(failures...)
+	}
+	return a, err
+}
+
 type usageResult struct {
 	*keelsonv1.UsageResponse
 	flags *report.Flags
 	now   time.Time
-	width int
+
+	width, height int
 }
 
 func (a *usageResult) value() any { return a.UsageResponse }
 func (a *usageResult) simple(w *simpleWriter) {
-	w.printf("%s", a.flags.Text(a.UsageResponse, a.now, a.width))
+	w.printf("%s", a.flags.Text(a.UsageResponse, a.now, a.width, a.height))
 }
 func (a *usageResult) table() (header []string, rows [][]string) {
 	return a.flags.Table(a.UsageResponse)

@@ -33,13 +33,26 @@ func memberAddCommand(c *ctl) *cobra.Command {
 					add = client.MemberAddAsLearner
 				}
 				resp, err := add(ctx, strings.Split(peerURLs, ","))
-				return c.show(memberAddResult{resp: resp, name: args[0], peerURLs: peerURLs}, err)
+				err = c.show(memberAddResult{resp: resp, name: args[0], peerURLs: peerURLs}, err)
+				if err == nil {
+					c.hintOnTerminal(memberAddHint(peerURLs))
+				}
+				return err
 			})
 		},
 	)
 	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma-separated peer URLs of the new member")
 	cmd.Flags().BoolVar(&learner, "learner", false, "add the member as a non-voting learner")
 	return cmd
+}
+
+// memberAddHint names what a new member needs besides the settings that member add prints.
+func memberAddHint(peerURLs string) string {
+	hint := "start the member with these settings, an empty data directory, and its own listen and client URLs."
+	if strings.Contains(peerURLs, "https://") {
+		hint += " It also needs certificates: use --certs-dir, or the same TLS flags as the other members."
+	}
+	return hint
 }
 
 func checkMemberAdd(args []string, peerURLs string) error {
@@ -142,7 +155,11 @@ func memberListCommand(c *ctl) *cobra.Command {
 		}
 		return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
 			resp, err := client.MemberList(ctx, opts...)
-			return c.show(memberListResult{resp}, err)
+			err = c.show(memberListResult{resp}, err)
+			if err == nil {
+				c.hintOnTerminal(`"started" does not mean running; for that, see "etcdctl cluster status".`)
+			}
+			return err
 		})
 	})
 	cmd.Flags().StringVar(&consistency, "consistency", "l", "linearizable (l) or serializable (s)")

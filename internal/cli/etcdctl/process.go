@@ -36,6 +36,9 @@ type Process struct {
 	// ReadPassword reads a line without echoing it. It is nil if stdin is not a terminal, in which case passwords
 	// are read from Stdin.
 	ReadPassword func() (string, error)
+	// RawStdin makes the terminal on stdin deliver each key at once and without echo, until the returned function is
+	// called. It is nil if stdin is not a terminal.
+	RawStdin func() (restore func(), err error)
 	// StderrWidth returns the width of the terminal on stderr. It is nil if stderr is not a terminal, in which
 	// case a progress bar prints only its final state.
 	StderrWidth func() int
@@ -74,7 +77,7 @@ func Main(args []string, p Process) int {
 	}
 	f := asFailure(err)
 	if f.err != nil {
-		fmt.Fprintf(p.Stderr, "Error: %v\n", c.withCause(f.err, c.client, c.client.Endpoints...))
+		c.printError(f.err)
 	}
 	return f.code
 }

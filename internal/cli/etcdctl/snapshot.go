@@ -74,7 +74,11 @@ func movedCommand(c *ctl, name string) *cobra.Command {
 // is a pipe or a device, the snapshot is verified only after it has been written.
 func (c *ctl) saveSnapshot(ctx context.Context, cfg clientv3.Config, path string) (err error) {
 	if len(cfg.Endpoints) != 1 {
-		return fmt.Errorf("snapshot must be requested to one selected node, not multiple %v", cfg.Endpoints)
+		err := fmt.Errorf("snapshot must be requested to one selected node, not multiple %v", cfg.Endpoints)
+		if len(cfg.Endpoints) == 0 {
+			return err
+		}
+		return hinted{err, "every member has all of the data, so choose one: --endpoints=" + cfg.Endpoints[0]}
 	}
 	client, err := clientv3.New(cfg)
 	if err != nil {

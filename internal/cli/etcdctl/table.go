@@ -2,6 +2,9 @@ package etcdctl
 
 import (
 	"io"
+	"os"
+
+	"golang.org/x/term"
 
 	"keelson/internal/base/texttable"
 )
@@ -19,3 +22,12 @@ func (p *tablePrinter) print(a result) error {
 
 // width returns the maximum line width for stdout.
 func (c *ctl) width() int { return texttable.Width(childStream(c.Stdout)) }
+
+// height returns the number of rows of the terminal on stdout, or 0 if there is no limit.
+func (c *ctl) height() int { return texttable.Height(childStream(c.Stdout)) }
+
+// onTerminal reports whether stdout is a terminal.
+func (c *ctl) onTerminal() bool {
+	f, ok := childStream(c.Stdout).(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}

@@ -2,20 +2,12 @@ package etcdctl
 
 import (
 	"context"
-	"fmt"
-	"os"
-	"time"
 
 	"github.com/spf13/cobra"
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"golang.org/x/term"
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/telemetry/traffic/report"
 )
-
-// topInterval is the time between two refreshes.
-const topInterval = 2 * time.Second
 
 func topCommand(c *ctl) *cobra.Command {
 	var cluster, once bool
@@ -32,21 +24,21 @@ func topCommand(c *ctl) *cobra.Command {
 		if waiting.given() {
 			return c.showWaiting(cfg, endpoints, waiting, f.rows)
 		}
-		out, isFile := childStream(c.Stdout).(*os.File)
-		if once || c.globals.writeOut != "simple" || !isFile || !term.IsTerminal(int(out.Fd())) {
+		if once || c.globals.writeOut != "simple" || !c.onTerminal() {
 			return operate(
 				c,
 				cfg,
 				endpoints,
 				"top",
 				askTop,
-				func(all []*keelsonv1.TopResponse) error { return c.showTop(&f, all) },
+				func(all []*keelsonv1.TopResponse) error { return c.out.print(c.topResult(&f, all)) },
 			)
 		}
+		f.rowsGiven = cmd.Flags().Changed("rows")
 		return c.refreshTop(cfg, endpoints, &f)
 	})
 	cmd.Long = `Shows the clients and keys that caused the most load in the last 30 to 60
-seconds. On a terminal, the display refreshes until interrupted.
+seconds. On a terminal, the display refreshes until you press q.
 
 The CPU column shows each row's estimated share of the member's CPU time.
 
@@ -67,45 +59,18 @@ func askTop(ctx context.Context, o keelsonv1.OperationsClient, _ string) (*keels
 	return o.Top(ctx, &keelsonv1.TopRequest{Limit: 1000})
 }
 
-func (c *ctl) showTop(f *topFlags, all []*keelsonv1.TopResponse) error {
+func (c *ctl) topResult(f *topFlags, all []*keelsonv1.TopResponse) *topResult {
 	sum := report.Sum(all)
 	report.Sort(sum, orders[f.sort])
-	return c.out.print(&topResult{report.Top{Members: all, Sum: sum, Keys: f.keys, Rows: f.rows}, c.width()})
-}
-
-// refreshTop redraws the tables periodically until it is interrupted or no member responds.
-func (c *ctl) refreshTop(cfg clientv3.Config, endpoints []string, f *topFlags) error {
-	interrupted := c.Interrupts()
-	for {
-		var all []*keelsonv1.TopResponse
-		err := operate(c, cfg, endpoints, "top", askTop, func(responses []*keelsonv1.TopResponse) error {
-			all = responses
-			return nil
-		})
-		if all == nil {
-			return err
-		}
-		fmt.Fprint(c.Stdout, "\x1b[H\x1b[2J")
-		if missing := len(endpoints) - len(all); missing > 0 {
-			fmt.Fprintf(c.Stdout, "%d of %d endpoints did not respond; use --once to see why\n", missing, len(endpoints))
-		}
-		if err := c.showTop(f, all); err != nil {
-			return err
-		}
-		t := c.Clock.NewTimer(topInterval)
-		select {
-		case <-t.C():
-		case <-interrupted:
-			t.Stop()
-			return nil
-		}
-	}
+	return &topResult{report.Top{Members: all, Sum: sum, Keys: f.keys, Rows: f.rows}, c.width()}
 }
 
 type topFlags struct {
 	keys bool
 	sort string
 	rows int
+
+	rowsGiven bool // -n was given, so the tables are not shortened to fit the terminal
 }
 
 // orders maps the values of top's --sort flag to the corresponding sort keys.

@@ -14,6 +14,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/safetext"
+	"keelson/internal/base/texttable"
 	"keelson/internal/cli/backuplist"
 	"keelson/internal/ops/backup"
 )
@@ -59,7 +60,7 @@ meantime are skipped, and the exit code is then 1.`,
 		"with --prefix)")
 	fs.StringVar(&f.toPrefix, "to-prefix", "", "Write copies under this prefix instead of changing the current keys")
 	fs.BoolVar(&f.keepLease, "keep-lease", true, "Attach the keys to their old leases, if those still exist")
-	fs.BoolVar(&f.every, "all", false, "List all affected keys, not just the first 20")
+	fs.BoolVar(&f.every, "all", false, "List all affected keys in full, not just the first 20")
 	fs.BoolVar(&f.dryRun, "dry-run", false, "Show the changes without making them")
 	fs.BoolVar(&f.yes, "yes", false, "Do not ask for confirmation")
 	return cmd
@@ -96,6 +97,9 @@ func (f *undoFlags) selection(args []string) (selection, error) {
 }
 
 func (c *ctl) undo(cmd *cobra.Command, f *undoFlags, args []string) error {
+	if c.StderrWidth != nil {
+		c.Stderr = wrappingWriter{c.Stderr, c.StderrWidth()}
+	}
 	selected, err := f.selection(args)
 	if err != nil {
 		return err
@@ -193,6 +197,19 @@ func (a *undoResult) value() any {
 }
 
 func (a *undoResult) simple(w *simpleWriter) {
+	width := 0
+	if a.c.onTerminal() {
+		width = a.c.width()
+	}
+	a.preview(w, width)
+}
+
+// preview describes the changes for a terminal of the given width, or without breaking lines if the width is 0.
+func (a *undoResult) preview(table *simpleWriter, width int) {
+	w := table
+	if width > 0 {
+		w = &simpleWriter{out: wrappingWriter{table.out, width}}
+	}
 	switch {
 	case len(a.changes) == 0 && a.created == 0:
 		w.printf("nothing to undo: the values are the same as at %s\n", a.source)
@@ -202,15 +219,15 @@ func (a *undoResult) simple(w *simpleWriter) {
 			countKeys(len(a.changes)), safetext.Key([]byte(a.flags.toPrefix)), a.source)
 		return
 	}
-	w.printf("would put back %s as of %s: %d deleted since, %d changed since",
+	summary := fmt.Sprintf("would put back %s as of %s: %d deleted since, %d changed since",
 		countKeys(a.deleted+a.changed), a.source, a.deleted, a.changed)
 	switch {
 	case a.created > 0 && a.flags.deleteNew:
-		w.printf("; %d created since would be deleted", a.created)
+		summary += fmt.Sprintf("; %d created since would be deleted", a.created)
 	case a.created > 0:
-		w.printf("; %d created since stay (use --delete-new)", a.created)
+		summary += fmt.Sprintf("; %d created since stay (use --delete-new)", a.created)
 	}
-	w.printf("\n")
+	w.printf("%s\n", summary)
 	var rows [][]string
 	permanent := 0
 	for _, ch := range a.changes {
@@ -223,7 +240,11 @@ func (a *undoResult) simple(w *simpleWriter) {
 			rows = append(rows, []string{"  " + ch.sign(), safetext.Key(ch.key), note})
 		}
 	}
-	w.columns(rows)
+	if width > 0 && len(rows) > 0 && !a.flags.every { // --all shows the keys in full
+		table.printf("%s", texttable.Fit(rows, nil, width, 0, 1, 2))
+	} else {
+		table.columns(rows)
+	}
 	if more := len(a.changes) - len(rows); more > 0 {
 		w.printf("  and %s more (use --all)\n", humanize.Comma(int64(more)))
 	}

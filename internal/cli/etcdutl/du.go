@@ -106,7 +106,7 @@ type usageOfFile struct {
 
 func (o usageOfFile) MarshalJSON() ([]byte, error) { return json.Marshal(o.a) }
 func (o usageOfFile) lines() string {
-	return o.flags.Text(o.a, o.u.Clock.Now(), texttable.Width(o.u.Stdout))
+	return o.flags.Text(o.a, o.u.Clock.Now(), texttable.Width(o.u.Stdout), texttable.Height(o.u.Stdout))
 }
 
 func (o usageOfFile) table() (header, row []string) {

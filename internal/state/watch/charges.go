@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"keelson/internal/base"
 	"keelson/internal/base/memory"
 )
 
@@ -20,7 +21,7 @@ import (
 // it at once. Otherwise they read it from history, where they wait for memory; see grant.go.
 
 // accountName is the client that owns the hub's account in the budget's reports.
-const accountName = "(watch events)"
+const accountName = base.WatchEventsClient
 
 // These are the sizes of the hub's objects. TestFixedCosts compares the first two with the heap.
 const (

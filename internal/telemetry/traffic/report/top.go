@@ -8,6 +8,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
 	"keelson/internal/base/texttable"
 )
 
@@ -41,6 +42,10 @@ func (t Top) Text(width int) string {
 		}
 		notes := []string{""}
 		for _, w := range all[:len(rows)] {
+			if name == "CLIENT" && w.Name == base.WatchEventsClient {
+				notes = append(notes, join("not a client, but events that wait to be sent to watchers", note(a, w)))
+				continue
+			}
 			notes = append(notes, note(a, w))
 		}
 		text += "\n" + texttable.Fit(append([][]string{header}, rows...), notes, width, len(header)-1)

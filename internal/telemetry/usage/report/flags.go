@@ -16,17 +16,19 @@ type Flags struct {
 	by, sort, delimiter, kubernetes string
 	depth, rows                     int
 	keys                            bool
-	prefix                          string // the request's prefix as text; it is stripped from displayed names
+	prefix                          string         // the request's prefix as text; it is stripped from displayed names
+	set                             *pflag.FlagSet // set by Register
 }
 
 // Register adds the flags to a command's flag set.
 func (f *Flags) Register(to *pflag.FlagSet) {
+	f.set = to
 	to.StringVar(&f.by, "by", "", "set to 'namespace' to group Kubernetes keys by namespace instead of by kind")
 	to.IntVar(&f.depth, "depth", 0, "group by this many key components after the prefix")
 	to.StringVar(&f.delimiter, "delimiter", "/", "separator between key components")
 	to.BoolVar(&f.keys, "keys", false, "show the largest keys, counting all their versions")
 	to.StringVar(&f.sort, "sort", "size", "sort by size, live, history, keys, versions or name")
-	to.IntVarP(&f.rows, "rows", "n", 20, "number of rows, at most 1000")
+	to.IntVarP(&f.rows, "rows", "n", 20, "number of rows, at most 1000; by default no more than fit the terminal")
 	to.StringVar(&f.kubernetes, "kubernetes-prefix", "/registry/", "prefix under which Kubernetes stores its keys")
 }
 

@@ -15,8 +15,11 @@ import (
 // Table returns the rows for a response. Groups beyond the limit of -n are combined into one row.
 func (f *Flags) Table(a *keelsonv1.UsageResponse) (header []string, rows [][]string) {
 	if f.keys {
-		for _, g := range a.Groups {
+		for _, g := range a.Groups[:f.shown(a)] {
 			rows = append(rows, []string{bytes(g.LiveBytes), bytes(g.HistoryBytes), humanize.Comma(g.Versions), g.Name})
+		}
+		if more := len(a.Groups) - len(rows); more > 0 {
+			rows = append(rows, []string{"", "", "", fmt.Sprintf("(%d more)", more)})
 		}
 		return []string{"LIVE", "HISTORY", "VERSIONS", "KEY"}, rows
 	}
@@ -67,9 +70,23 @@ func (f *Flags) Table(a *keelsonv1.UsageResponse) (header []string, rows [][]str
 	return header, rows
 }
 
-// Text formats a response for a terminal of the given width. The now argument is used to compute the age of
+// Text formats a response for a terminal of the given size. Unless the height is 0 or -n was given, it combines the
+// last rows into one, so that the first rows do not scroll out of view. The now argument is used to compute the age of
 // the history.
-func (f *Flags) Text(a *keelsonv1.UsageResponse, now time.Time, width int) string {
+func (f *Flags) Text(a *keelsonv1.UsageResponse, now time.Time, width, height int) string {
+	fitted := *f
+	text := fitted.text(a, now, width)
+	if height == 0 || f.set.Changed("rows") {
+		return text
+	}
+	for fitted.rows > 1 && strings.Count(text, "\n") >= height { // The shell's prompt needs the last line.
+		fitted.rows--
+		text = fitted.text(a, now, width)
+	}
+	return text
+}
+
+func (f *Flags) text(a *keelsonv1.UsageResponse, now time.Time, width int) string {
 	header, rows := f.Table(a)
 	left := 0
 	if f.keys {
@@ -109,7 +126,7 @@ func (f *Flags) Text(a *keelsonv1.UsageResponse, now time.Time, width int) strin
 
 // shown returns how many groups have a row of their own.
 func (f *Flags) shown(a *keelsonv1.UsageResponse) int {
-	if f.keys || len(a.Groups) <= f.rows+1 {
+	if len(a.Groups) <= f.rows+1 {
 		return len(a.Groups)
 	}
 	return max(f.rows, 0)
