@@ -205,7 +205,8 @@ func TestJoinAdvice(t *testing.T) {
 	} {
 		d := deps()
 		d.Peers = running()
-		_, err := Decide(t.Context(), parsed(t, "--name=c --initial-cluster-state=existing --initial-cluster="+row.initial), d)
+		cfg := parsed(t, "--name=c --initial-cluster-state=existing --initial-cluster="+row.initial)
+		_, err := Decide(t.Context(), cfg, d)
 		advice, ok := errors.AsType[*errs.Advice](err)
 		if !ok || !strings.Contains(advice.Next, row.want) {
 			t.Errorf("joining with %s: got %v with the advice %#v, want %q", row.initial, err, advice, row.want)

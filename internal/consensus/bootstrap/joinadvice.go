@@ -22,8 +22,7 @@ func noMemberResponded(urls []string, last error) error {
 		return advice
 	}
 	url := urls[len(urls)-1]
-	advice.Cause = fmt.Sprintf("cannot join the cluster, because no other member in --initial-cluster responded (%s: %v)",
-		url, last)
+	advice.Cause = fmt.Sprintf("cannot join, because no other member in --initial-cluster responded (%s: %v)", url, last)
 	advice.Next = "check that the members are running at these peer URLs"
 	if strings.HasPrefix(url, "https:") || strings.HasPrefix(url, "unixs:") {
 		advice.Next += ", and that this member has certificates from their CA " +
@@ -32,7 +31,7 @@ func noMemberResponded(urls []string, last error) error {
 	return advice
 }
 
-// membersDiffer adds advice to err, which says that the configured members are not those of the running cluster.
+// membersDiffer adds advice to err, which says that the configured members differ from the running cluster's.
 func (s *starter) membersDiffer(err error, configured, existing []membership.Member) error {
 	var entries []string
 	added := false
@@ -54,7 +53,7 @@ func (s *starter) membersDiffer(err error, configured, existing []membership.Mem
 		return &errs.Advice{
 			Err:   err,
 			Cause: fmt.Sprintf("no member of the running cluster (%s) has this member's peer URLs", list),
-			Next:  "add this member with etcdctl member add unless you already have, and use the settings that it prints",
+			Next:  "add this member with etcdctl member add if you have not, and use the settings that it prints",
 		}
 	}
 	return &errs.Advice{

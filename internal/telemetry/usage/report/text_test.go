@@ -14,7 +14,8 @@ import (
 func TestTextFitsHeight(t *testing.T) {
 	a := &keelsonv1.UsageResponse{Total: &keelsonv1.UsageGroup{LiveBytes: 1000}, DbSizeInUse: 1000, MemberId: 1}
 	for i := range 20 {
-		a.Groups = append(a.Groups, &keelsonv1.UsageGroup{Name: fmt.Sprintf("group%02d/", i), HistoryBytes: int64(60 - i)})
+		group := &keelsonv1.UsageGroup{Name: fmt.Sprintf("group%02d/", i), HistoryBytes: int64(60 - i)}
+		a.Groups = append(a.Groups, group)
 	}
 	for args, wantAll := range map[string]bool{"": false, "--keys": false, "-n 20": true} {
 		var f Flags
