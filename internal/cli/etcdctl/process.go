@@ -3,6 +3,7 @@ package etcdctl
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -12,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
@@ -79,8 +81,14 @@ func Main(args []string, p Process) int {
 	if f.err != nil {
 		c.printError(f.err)
 	}
+	if errors.Is(rpctypes.Error(f.err), rpctypes.ErrNoSpace) {
+		fmt.Fprintln(p.Stderr, noSpaceHint)
+	}
 	return f.code
 }
+
+// noSpaceHint follows etcd's error on a line of its own, because scripts match the text of the error.
+const noSpaceHint = "Hint: the quota or a disk is full; 'etcdctl cluster status' says what to do."
 
 // printUsageError prints the error for a command line with an unknown command or an invalid flag.
 func printUsageError(w io.Writer, cmd *cobra.Command, err error) {
