@@ -11,6 +11,7 @@ import (
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/state/mvcc"
 	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
 	"keelson/internal/testing/fakeclock"
 )
 
@@ -37,8 +38,11 @@ func TestKeepHistory(t *testing.T) {
 	kv, err := mvcc.Open(mvcc.Config{Log: log, Logger: zap.NewNop()}, mvcc.EmptyPosition())
 	must(err)
 	defer kv.Close()
+	w, err := wal.Create(wal.Options{FS: disk, Dir: "wal", Clock: clk, SegmentBytes: 64 << 10}, nil)
+	must(err)
+	defer func() { must(w.Close()) }()
 	m := &Manager{
-		cfg: Config{Member: &member{log: log}, KV: kv, Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop()},
+		cfg: Config{Member: &member{log: log}, KV: kv, WAL: w, Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop()},
 	}
 	m.free.Store(1 << 40)
 	// churn overwrites a key, compacts everything and reclaims space.

@@ -109,6 +109,9 @@ func TestFullDisk(t *testing.T) {
 		must(tx.Put([]byte("k"), make([]byte, 1000), 0))
 		tx.End()
 	}
+	if share, _ := m.background(); share != minDeadShare {
+		t.Errorf("on a full disk, a segment needs a dead share of %v to be rewritten, want %v", share, minDeadShare)
+	}
 	check := func(want error, taken int) {
 		t.Helper()
 		if err := m.CheckQuota(t.Context(), 1); !errors.Is(err, want) || f.taken != taken || told != 1 && taken == 1 {

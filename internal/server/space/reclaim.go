@@ -65,7 +65,11 @@ func (m *Manager) background() (share float64, limit func(int)) {
 	if free == 0 {
 		return minDeadShare, nil // no limiter, because writes are waiting for the rewrite
 	}
-	return max(reclaimDeadShare*free, minDeadShare), m.Limiter(int(reclaimBytesPerS / free))
+	limit = m.Limiter(int(reclaimBytesPerS / free))
+	if m.OK() != nil {
+		return minDeadShare, limit // on a full disk, nobody should have to ask for a defragmentation
+	}
+	return max(reclaimDeadShare*free, minDeadShare), limit
 }
 
 // RunReclaim rewrites segments with many dead records, both after each compaction and periodically. It
