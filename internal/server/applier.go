@@ -133,6 +133,7 @@ func (a *Applier) follow(e *pb.Entry, res *state.Result) error {
 	}
 	if res.Kind == wire.KindAlarm && res.Err == nil {
 		a.showAlarms()
+		s.Space.AlarmsChanged()
 	}
 	if res.Kind == wire.KindClusterMemberAttrSet {
 		s.Generation.Applied()

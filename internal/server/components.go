@@ -120,8 +120,10 @@ func (s *Server) Bind(r *replica.Replica) {
 	s.Space = space.New(space.Config{
 		ID: c.MemberID, Quota: c.QuotaBytes, Member: s, KV: s.kv, Alarms: c.Machine.Alarms, WAL: c.WAL,
 		FS: c.FS, Dir: c.SnapDir, Compactor: s.compactor, Ready: s.ready,
-		DiskFull: func() { s.Health.ReportDiskFull() },
-		Clock:    c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
+		Cluster: spaceCluster{s}, OldVersions: spaceCluster{s}.oldVersions,
+		AutoCompaction: c.Retention != autocompact.Policy{},
+		DiskFull:       func() { s.Health.ReportDiskFull() },
+		Clock:          c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
 	})
 	s.checkpoints = checkpointer.New(checkpointer.Config{
 		Describe: s.Applier.Describe,
@@ -258,6 +260,8 @@ func (s *Server) Start() {
 	})
 	s.life.Go("generation", s.Generation.Run)
 	s.life.Go("alarmer", s.Space.RunAlarm)
+	s.life.Go("alarm clearer", s.Space.RunClear)
+	s.life.Go("quota warnings", s.Space.RunWarnings)
 	s.life.Go("cluster version", s.Versions.Run)
 	s.life.Go("storage version", s.Versions.RunStorage)
 	s.life.Go("downgrade", s.Versions.RunDowngrade)

@@ -117,6 +117,7 @@ func (a *Applier) notifyInstalled(r *catchup.Received) {
 	s.Space.Installed()
 	s.compactor.Restart()
 	a.showAlarms()
+	s.Space.AlarmsChanged()
 	s.Versions.Restored()
 	s.applied.Store(uint64(r.Index))
 	s.cfg.Hub.Publish(base.Batch{Revision: s.kv.Revision()})

@@ -106,6 +106,8 @@ type proposal struct {
 	term base.Term
 	// reads is how many bytes of stored values the request is expected to compare or to store again.
 	reads int
+	// marked means that the member has added an alarm.Mark to the body.
+	marked bool
 }
 
 // propose proposes a request. If the call may block, propose waits until the request is applied. Otherwise it leaves
@@ -145,8 +147,9 @@ func (s *Server) enqueue(c *caller.Call, p proposal, start time.Time) (*waiter, 
 	from := admission.Origin{Peer: c.Peer(), User: who.Name()}
 	h := wire.RequestHeader{ID: id, Username: who.Name(), AuthRevision: who.Revision()}
 	size := wire.SizeRaftRequest(h, kind, len(body))
-	// A member's attributes never come from a client, and may carry a state.Claim that Portable would drop.
-	if kind != wire.KindClusterMemberAttrSet {
+	// A member's attributes never come from a client, and may carry a state.Claim that Portable would drop. The same
+	// goes for an alarm with a mark.
+	if kind != wire.KindClusterMemberAttrSet && !p.marked {
 		if size > s.cfg.MaxRequestBytes {
 			return nil, errs.ErrRequestTooLarge
 		}

@@ -22,11 +22,17 @@ func (a *apply) alarm() error {
 	case pb.AlarmRequest_GET:
 		a.res.Alarms = a.Alarms.List(al.Kind)
 	case pb.AlarmRequest_ACTIVATE:
-		if al.Kind != alarm.None {
-			a.Alarms.Activate(al)
-			a.res.Alarms = []alarm.Alarm{al}
+		if al.Kind == alarm.None {
+			break
 		}
+		if mark, ok := alarm.MarkOf(a.body); ok && al.Kind == alarm.NoSpace {
+			a.Alarms.ActivateMarked(al.Member, mark)
+		} else {
+			a.Alarms.Activate(al)
+		}
+		a.res.Alarms = []alarm.Alarm{al}
 	case pb.AlarmRequest_DEACTIVATE:
+		_, a.res.Marked = a.Alarms.Mark(al)
 		if a.Alarms.Deactivate(al) {
 			a.res.Alarms = []alarm.Alarm{al}
 		}

@@ -58,6 +58,7 @@ type Result struct {
 	// read after the next Publish.
 	Unread *Unread
 	Alarms []alarm.Alarm
+	Marked bool // the alarm that the entry disarmed had an alarm.Mark
 
 	// These fields tell the components that track the state what has changed.
 	Granted     lease.Info

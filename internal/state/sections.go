@@ -12,6 +12,9 @@ const (
 	SectionMembers = "members"
 	SectionAlarms  = "alarms"
 	SectionHashes  = "hashes"
+	// SectionAlarmMarks exists only while an alarm has an alarm.Mark. It is separate from SectionAlarms so that earlier
+	// versions can read the checkpoint.
+	SectionAlarmMarks = "alarm-marks"
 	// SectionAuth holds the entries of etcd's auth buckets. Early versions of Keelson wrote it only
 	// for data imported from etcd.
 	SectionAuth = "auth-etcd"
@@ -28,19 +31,23 @@ func (m *Machine) Sections(hashes []byte) ([]checkpoint.Section, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []checkpoint.Section{
+	sections := []checkpoint.Section{
 		{Name: SectionLeases, Data: m.Leases.AppendTo(nil)},
 		{Name: SectionMembers, Data: members},
 		{Name: SectionAlarms, Data: m.Alarms.AppendTo(nil)},
 		{Name: SectionHashes, Data: hashes},
 		{Name: SectionAuth, Data: users},
-	}, nil
+	}
+	if marks := m.Alarms.AppendMarks(nil); len(marks) > 0 {
+		sections = append(sections, checkpoint.Section{Name: SectionAlarmMarks, Data: marks})
+	}
+	return sections, nil
 }
 
 // Restore loads the stores from the sections of a checkpoint. It returns the cached hashes of
 // compactions.
 func (m *Machine) Restore(secs []checkpoint.Section) (hashes []byte, err error) {
-	var users []byte
+	var users, marks []byte
 	for _, s := range secs {
 		switch s.Name {
 		case SectionLeases:
@@ -49,6 +56,8 @@ func (m *Machine) Restore(secs []checkpoint.Section) (hashes []byte, err error) 
 			err = m.Members.Restore(s.Data)
 		case SectionAlarms:
 			err = m.Alarms.Restore(s.Data)
+		case SectionAlarmMarks:
+			marks = s.Data
 		case SectionHashes:
 			hashes = s.Data
 		case SectionAuth:
@@ -57,6 +66,9 @@ func (m *Machine) Restore(secs []checkpoint.Section) (hashes []byte, err error) 
 		if err != nil {
 			return nil, err
 		}
+	}
+	if err := m.Alarms.RestoreMarks(marks); err != nil {
+		return nil, err
 	}
 	return hashes, m.Auth.Restore(users)
 }

@@ -10,6 +10,8 @@
 //	dbSizeInUse at the quota         a write waits for a running compaction, 3 s at most;
 //	                                 then the NOSPACE alarm is raised
 //
+// The alarm is cleared again once dbSizeInUse has been below 90 % of the quota for a while (alarm.go).
+//
 // History that has not been backed up yet is not reclaimed, within limits. See KeepHistory.
 //
 // A full disk raises no alarm; writes are simply rejected until there is free space again. A committed entry

@@ -1,6 +1,13 @@
 package space
 
-import "go.uber.org/zap"
+import (
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/state/alarm"
+)
 
 // fullness is the warning level for the use of the space quota. The levels warn operators before writes are
 // rejected. There is no alarm to disarm: the level drops when history is compacted.
@@ -66,15 +73,71 @@ func (m *Manager) measureLog() {
 		return
 	}
 	m.cfg.Metrics.QuotaWarning(m.warned.percent())
-	fields := []zap.Field{
-		zap.Int64("bytes-in-use", sizes.LiveBytes),
-		zap.Int64("quota-bytes", m.cfg.Quota),
-		zap.Int("percent-used", int(100*float64(sizes.LiveBytes)/float64(m.cfg.Quota))),
-		zap.Int("warning-percent", m.warned.percent()),
-	}
 	if m.warned > was {
-		m.cfg.Logger.Warn("the space quota is nearly used up; compact old revisions, or writes will be rejected", fields...)
+		lifecycle.Signal(m.filled)
 		return
 	}
-	m.cfg.Logger.Info("history was compacted; less of the space quota is used", fields...)
+	m.cfg.Logger.Info("history was compacted; less of the space quota is used", m.quotaFields(sizes.LiveBytes)...)
+}
+
+func (m *Manager) quotaFields(inUse int64) []zap.Field {
+	return []zap.Field{
+		zap.Int64("bytes-in-use", inUse),
+		zap.Int64("quota-bytes", m.cfg.Quota),
+		zap.Int("percent-used", int(100*float64(inUse)/float64(m.cfg.Quota))),
+	}
+}
+
+// RunWarnings logs a warning when the quota is nearly used up, and when this member has raised the alarm. Finding the
+// cause takes a scan of the index, for which neither the apply goroutine nor the alarm should wait. RunWarnings
+// returns when Config.Life stops.
+func (m *Manager) RunWarnings() {
+	for {
+		select {
+		case <-m.filled:
+			m.mu.Lock()
+			level := m.warned
+			m.mu.Unlock()
+			if level != belowWarning {
+				m.warn("the space quota is nearly used up, and writes will be rejected when it is reached",
+					zap.Int("warning-percent", level.percent()))
+			}
+		case <-m.raised:
+			next := "writes resume by themselves once there is free space"
+			if !m.ClearsItself(alarm.Alarm{Member: m.cfg.ID, Kind: alarm.NoSpace}) {
+				next = "once there is free space, run etcdctl alarm disarm"
+			}
+			m.warn("space quota exceeded; raised the NOSPACE alarm", zap.String("next", next))
+		case <-m.cfg.Life.Done():
+			return
+		}
+	}
+}
+
+// warn logs a message with the cause of the quota's use and the remedy.
+func (m *Manager) warn(message string, detail zap.Field) {
+	inUse := m.live.Load()
+	fields := m.quotaFields(inUse)
+	cause, fix := "unknown", "compact old versions with --auto-compaction-retention, or raise --quota-backend-bytes"
+	if old, err := m.cfg.OldVersions(m.cfg.Life.Context()); err == nil {
+		cause, fix = m.explain(inUse, old)
+		fields = append(fields, zap.Int64("old-versions-bytes", old))
+	}
+	m.cfg.Logger.Warn(message, append(fields, zap.String("cause", cause), zap.String("fix", fix), detail)...)
+}
+
+// explain returns what fills the quota and what to do about it, given the bytes in use and the part of them that a
+// compaction would free. Old versions are the cause if removing them would end the warnings.
+func (m *Manager) explain(inUse, old int64) (cause, fix string) {
+	grow := fmt.Sprintf("restart the members one at a time with --quota-backend-bytes=%d", 2*max(m.cfg.Quota, inUse))
+	switch {
+	case filling.next(inUse, m.cfg.Quota) == belowWarning:
+		return "a request that is larger than the rest of the quota", grow
+	case filling.next(inUse-old, m.cfg.Quota) != belowWarning:
+		return "current values", grow + ", or delete keys (see etcdctl du) and compact"
+	case m.cfg.AutoCompaction:
+		return "old versions of keys", "run etcdctl compact, and shorten --auto-compaction-retention"
+	}
+	return "old versions of keys", "run etcdctl compact, and start the members with --auto-compaction-retention=1h " +
+		"unless a client such as Kubernetes compacts"
 }

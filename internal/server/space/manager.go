@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
@@ -18,7 +17,6 @@ import (
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/base/vfs"
 	"keelson/internal/base/wire"
-	"keelson/internal/server/caller"
 	"keelson/internal/state"
 	"keelson/internal/state/alarm"
 	"keelson/internal/state/mvcc"
@@ -41,6 +39,7 @@ type Config struct {
 	ID          base.MemberID
 	Quota       int64 // in bytes; 0 or less means no quota
 	Member      Member
+	Cluster     Cluster
 	KV          *mvcc.Store
 	Alarms      *alarm.Store
 	WAL         *wal.WAL
@@ -52,6 +51,10 @@ type Config struct {
 	Ready <-chan struct{}
 	// DiskFull is called when writes are rejected because the disk is full.
 	DiskFull func()
+	// OldVersions returns how many bytes a compaction would free. It may take long.
+	OldVersions func(context.Context) (int64, error)
+	// AutoCompaction is true if the member has --auto-compaction-retention.
+	AutoCompaction bool
 
 	Clock   clock.Clock
 	Life    *lifecycle.Group
@@ -103,14 +106,17 @@ type Metrics interface {
 type Manager struct {
 	cfg Config
 
-	reclaims  chan struct{} // wakes RunReclaim
-	overfull  chan struct{} // wakes RunAlarm
-	reclaimed lifecycle.Gate
+	reclaims       chan struct{} // wakes RunReclaim
+	overfull       chan struct{} // wakes RunAlarm
+	alarmsChanged  chan struct{} // wakes RunClear
+	filled, raised chan struct{} // wake RunWarnings
+	reclaimed      lifecycle.Gate
 
 	rewriting chan struct{} // holds a token while rewriteOne runs
 	oldFiles  bool          // whether a checkpoint could delete old files; guarded by the rewriting token
 
 	used, live     atomic.Int64              // bytes of the segments, and of the needed records
+	overfullCost   atomic.Int64              // the cost of the last entry that exceeded the quota
 	free           atomic.Int64              // free bytes on the disk, updated by the look method
 	rejectedWrites atomic.Pointer[time.Time] // when a rejected write was last logged
 	rejectedDelete atomic.Int64              // the same for deletes, in ns
@@ -125,10 +131,13 @@ type Manager struct {
 // New returns a Manager for the recovered state.
 func New(cfg Config) *Manager {
 	m := &Manager{
-		cfg:       cfg,
-		reclaims:  make(chan struct{}, 1),
-		overfull:  make(chan struct{}, 1),
-		rewriting: make(chan struct{}, 1),
+		cfg:           cfg,
+		reclaims:      make(chan struct{}, 1),
+		overfull:      make(chan struct{}, 1),
+		alarmsChanged: make(chan struct{}, 1),
+		filled:        make(chan struct{}, 1),
+		raised:        make(chan struct{}, 1),
+		rewriting:     make(chan struct{}, 1),
 	}
 	m.BatchApplied(cfg.Clock.Now())
 	return m
@@ -190,7 +199,7 @@ func (m *Manager) CheckQuota(ctx context.Context, cost int64) error {
 		}
 		m.measureLog()
 		if m.exceeds(cost) {
-			m.raiseAlarm(ctx)
+			m.raiseAlarm(ctx, cost)
 			return errs.ErrNoSpace
 		}
 	}
@@ -213,43 +222,13 @@ func (m *Manager) Outgrown(res *state.Result) bool {
 	if res.Err != nil || res.Cost <= 0 || !m.exceeds(res.Cost) || m.cfg.Compactor.UnderWay() {
 		return false
 	}
+	m.overfullCost.Store(res.Cost)
 	select {
 	case <-m.cfg.Ready:
 		lifecycle.Signal(m.overfull)
 	default:
 	}
 	return true
-}
-
-// RunAlarm raises alarms on behalf of Outgrown, which cannot wait for a proposal. It returns when Config.Life
-// stops.
-func (m *Manager) RunAlarm() {
-	for {
-		select {
-		case <-m.overfull:
-			m.raiseAlarm(m.cfg.Life.Context())
-		case <-m.cfg.Life.Done():
-			return
-		}
-	}
-}
-
-// raiseAlarm proposes this member's NOSPACE alarm. All members reject writes until it is disarmed.
-func (m *Manager) raiseAlarm(ctx context.Context) {
-	own := alarm.Alarm{Member: m.cfg.ID, Kind: alarm.NoSpace}
-	for _, a := range m.cfg.Alarms.List(alarm.NoSpace) {
-		if a == own {
-			return
-		}
-	}
-	m.cfg.Logger.Warn("space quota exceeded; raising the NOSPACE alarm: compact, then disarm it",
-		zap.Int64("bytes-in-use", m.live.Load()), zap.Int64("quota", m.cfg.Quota))
-	_, err := m.cfg.Member.Propose(caller.AsRoot(ctx), wire.KindAlarm, &pb.AlarmRequest{
-		Action: pb.AlarmRequest_ACTIVATE, MemberID: uint64(own.Member), Alarm: pb.AlarmType_NOSPACE,
-	})
-	if err != nil {
-		m.cfg.Logger.Warn("failed to raise the NOSPACE alarm", zap.Error(err))
-	}
 }
 
 // freeSpace takes a checkpoint, which releases files that are not strictly needed. If the logs' next files

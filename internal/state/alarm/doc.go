@@ -2,5 +2,6 @@
 // replicated, survive restarts, and stay active until they are disarmed. They change only when a log
 // entry is applied.
 //
-// The package starts no goroutines. The store is saved as one section of a checkpoint; see AppendTo.
+// The package starts no goroutines. The store is saved as sections of a checkpoint; see AppendTo and
+// AppendMarks.
 package alarm

@@ -43,19 +43,23 @@ type Alarm struct {
 // Store is the replicated set of alarms. Only the applier may change it. Other methods may be
 // called from any goroutine.
 type Store struct {
-	mu  sync.RWMutex
-	set map[Alarm]struct{}
+	mu    sync.RWMutex
+	set   map[Alarm]struct{}
+	marks map[Alarm]Mark // the alarms in set that a quota raised
 }
 
 // NewStore returns an empty store.
-func NewStore() *Store { return &Store{set: make(map[Alarm]struct{})} }
+func NewStore() *Store {
+	return &Store{set: make(map[Alarm]struct{}), marks: make(map[Alarm]Mark)}
+}
 
-// Activate raises an alarm and reports whether it is new.
+// Activate raises an alarm and reports whether it is new. An alarm that was already active loses its Mark.
 func (s *Store) Activate(a Alarm) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, had := s.set[a]
 	s.set[a] = struct{}{}
+	delete(s.marks, a)
 	return !had
 }
 
@@ -65,6 +69,7 @@ func (s *Store) Deactivate(a Alarm) bool {
 	defer s.mu.Unlock()
 	_, had := s.set[a]
 	delete(s.set, a)
+	delete(s.marks, a)
 	return had
 }
 
@@ -78,10 +83,12 @@ func (s *Store) List(k Kind) []Alarm {
 		}
 	}
 	s.mu.RUnlock()
-	slices.SortFunc(out, func(a, b Alarm) int {
-		return cmp.Or(cmp.Compare(a.Member, b.Member), cmp.Compare(a.Kind, b.Kind))
-	})
+	slices.SortFunc(out, compare)
 	return out
+}
+
+func compare(a, b Alarm) int {
+	return cmp.Or(cmp.Compare(a.Member, b.Member), cmp.Compare(a.Kind, b.Kind))
 }
 
 // Active reports whether any member has an active alarm of kind k.
@@ -120,6 +127,7 @@ func (s *Store) Restore(section []byte) error {
 	}
 	s.mu.Lock()
 	s.set = set
+	clear(s.marks)
 	s.mu.Unlock()
 	return nil
 }
