@@ -185,7 +185,9 @@ func (r *reporter) contacts(progress map[base.MemberID]replica.MemberProgress) (
 
 func (r *reporter) alarms() (all []*keelsonv1.ReportedAlarm) {
 	for _, a := range r.m.Server.Alarms() {
-		all = append(all, &keelsonv1.ReportedAlarm{Kind: a.Kind.String(), MemberId: uint64(a.Member)})
+		all = append(all, &keelsonv1.ReportedAlarm{
+			Kind: a.Kind.String(), MemberId: uint64(a.Member), ClearsItself: r.m.Server.Space.ClearsItself(a),
+		})
 	}
 	return all
 }
