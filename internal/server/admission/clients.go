@@ -58,6 +58,8 @@ type client struct {
 	counts     [2]counts            // for the current and the previous period
 	rejections []*keelsonv1.Refusal // newest first; each is immutable
 	noticed    time.Time
+	delay      float64 // the result of recentDelay at delayedAt
+	delayedAt  time.Time
 }
 
 type counts struct {
@@ -111,6 +113,9 @@ func (c *Controller) waitedLocked(t *Ticket, now time.Time) {
 	d := max(now.Sub(t.since), 0)
 	t.conn.client.counts[0].waits.add(d)
 	c.totals[t.Lane].Waits.add(d)
+	if d >= longWait {
+		c.noteDelayLocked(t, d, now)
+	}
 }
 
 // Reason is the kind of a Rejection.

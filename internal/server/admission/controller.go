@@ -61,6 +61,7 @@ type Controller struct {
 	swept       time.Time    // when idle connections were last dropped
 	counted     [2]time.Time // when the periods of client.counts began
 	totals      [lanes]LaneTotals
+	strain      Strain
 	notices     []Notice
 	limitsError string
 }
@@ -290,6 +291,7 @@ func (c *Controller) expireLocked(g *gate, failed []failure, now time.Time) []fa
 	for _, t := range g.arrivedBy(now.Add(-c.cfg.MaxQueueTime)) {
 		if !t.NoExpiry && t.Lane != Vital {
 			c.waitedLocked(t, now)
+			c.strain.NoteRejection(now)
 			why := &Rejection{Timeout, fmt.Sprintf("waited %gs in the %v lane", c.cfg.MaxQueueTime.Seconds(), t.Lane)}
 			failed = append(failed, failure{t.Request, c.rejectTicketLocked(t, why, now)})
 		}

@@ -7,6 +7,7 @@
 //	controller.go  the gates of a member, behind one lock
 //	clients.go     clients, connections and their counters
 //	limits.go      the rules of --limits-file; limitsfile.go parses them
+//	overload.go    whether there is an overload, and which client causes it
 //	report.go      the response of Operations.Admission, and metrics
 //
 // A request is either started or rejected, never both. The writes of a connection start in arrival order. When
