@@ -8,6 +8,7 @@
 //	heartbeat.go  the object that shows that the cluster is running
 //	recheck.go    reading the stored files again, and looking for later generations
 //	status.go     the Backup* methods of keelson.v1.Operations, with objects.go
+//	problem.go    what a survey says about the backups, without reading the repository
 //
 // # The member on duty
 //

@@ -242,7 +242,12 @@ func (m *Manager) work(ctx context.Context) {
 		return
 	}
 	m.reminded = time.Time{}
-	m.update(func() { m.mu.chainErr = err })
+	m.update(func() {
+		if err == nil && m.mu.chainErr != nil {
+			m.mu.recheckErr = nil // It probably had the same cause. If not, the next round reports it again.
+		}
+		m.mu.chainErr = err
+	})
 	pause := m.retry.note(m.cfg.Clock.Now(), err)
 	if err != nil {
 		m.warn(err, pause)

@@ -180,9 +180,7 @@ func (m *Manager) describeChain(r report, g *backup.Generation) {
 	if m.cfg.LogInterval == 0 {
 		return
 	}
-	limit := 3*m.cfg.LogInterval + lagMargin
-	unsaved, ok := m.marks.firstAfter(last.End.Revision)
-	if ok && now.Sub(unsaved) > limit || now.Sub(until) > limit+backup.HeartbeatInterval {
+	if m.isBehind(last.End.Revision) || now.Sub(until) > m.maxLag()+backup.HeartbeatInterval {
 		r.problem("the log is behind: changes since %s are not backed up", backup.FormatTime(until))
 	}
 }
@@ -301,7 +299,11 @@ func (m *Manager) BackupCheck(
 		if _, err := m.repo.Recheck(ctx, id, nil); err != nil {
 			return nil, storeError(err)
 		}
-		m.update(func() { m.mu.recheckErr = nil })
+		var damaged bool
+		m.update(func() { m.mu.recheckErr, damaged = nil, m.mu.figures.Problems+m.mu.figures.Gaps > 0 })
+		if damaged {
+			m.inspectSoon() // The files may be back, and Problem should not wait for the next inspection to say so.
+		}
 	}
 	return &keelsonv1.BackupCheckResponse{
 		MemberId: uint64(m.cfg.MemberID), Url: m.cfg.Store.String(), Status: m.status(ctx),
