@@ -5,6 +5,8 @@
 //	node.go      services -> listeners
 //	process.go   command line -> member -> exit code
 //
+// A member describes itself for a survey in report.go, with problems.go and resources.go.
+//
 // Under --peers, package autopilot decides when the member runs:
 //
 //	autopilot.go   flags -> pilot

@@ -40,6 +40,7 @@ type reporter struct {
 	m         *Member
 	started   time.Time
 	resources *resourceMeter
+	pressure  memoryPressure
 	history   refresher[historyCount]
 	// certificateExpiry is in Unix milliseconds. The Node sets it, because it owns the certificates.
 	certificateExpiry atomic.Int64
@@ -51,7 +52,9 @@ func newReporter(m *Member) *reporter {
 	r.resources = &resourceMeter{
 		out: &m.out, dir: m.r.memberDir, cores: runtime.GOMAXPROCS(0), memoryLimit: m.plan.limit,
 	}
+	r.pressure.budget = m.Memory
 	r.resources.poll()
+	m.Server.Health.AddCheck(func() { r.pressure.poll(m.out.Clock.Now()) })
 	m.Server.Health.AddCheck(r.resources.poll)
 	m.Server.Health.AddCheck(func() { m.peers.CountSilence(m.cfg.Raft.ElectionTimeout()) })
 	return r
@@ -188,13 +191,6 @@ func (r *reporter) alarms() (all []*keelsonv1.ReportedAlarm) {
 		all = append(all, &keelsonv1.ReportedAlarm{
 			Kind: a.Kind.String(), MemberId: uint64(a.Member), ClearsItself: r.m.Server.Space.ClearsItself(a),
 		})
-	}
-	return all
-}
-
-func (r *reporter) problems() (all []*keelsonv1.ReportedProblem) {
-	for _, p := range r.m.Server.Health.Problems() {
-		all = append(all, &keelsonv1.ReportedProblem{Kind: string(p.Kind), Text: p.Text})
 	}
 	return all
 }

@@ -166,6 +166,8 @@ type Counts struct {
 	Waits     int64 // requests that had to wait for memory
 	Resets    int64 // connections whose stalled streams were reset
 	Evictions int64 // connections that were closed
+	// LastClosed is the client of the last reset or eviction, as in Stats.ByClient. It may be empty.
+	LastClosed string
 }
 
 // Stats describes a Budget at one moment. All sizes are in bytes.
@@ -176,6 +178,13 @@ type Stats struct {
 	Spare     int64            // what accounts have taken from the budget in advance; it counts toward the thresholds
 	Waiting   int              // requests that are waiting for memory
 	Counts
+}
+
+// Counts returns the Counts of Stats, in constant time.
+func (b *Budget) Counts() Counts {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.mu.counts
 }
 
 // Stats returns what the accounts hold. Its cost is proportional to the number of accounts.

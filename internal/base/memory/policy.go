@@ -374,8 +374,15 @@ func (b *Budget) resetStalled() (victims []holder) {
 	for _, h := range victims {
 		h.account.resets++
 		b.mu.counts.Resets++
+		b.noteClosedLocked(h.account)
 	}
 	return victims
+}
+
+func (b *Budget) noteClosedLocked(a *Account) {
+	if a.client != nil {
+		b.mu.counts.LastClosed = a.client.name
+	}
 }
 
 // evict closes connections if the budget is nearly used up, and returns their accounts.
@@ -401,6 +408,7 @@ func (b *Budget) evict() (victims []holder) {
 				}
 				b.mu.evicting += a.paid.Load()
 				b.mu.counts.Evictions++
+				b.noteClosedLocked(a)
 			} else if now.Sub(a.evictedAt) < highPatience { // it is finishing its writes
 				continue
 			}

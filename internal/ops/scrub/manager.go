@@ -134,6 +134,18 @@ func (m *Manager) Counts() Counts {
 	}
 }
 
+// Unrepaired returns the damage that was not repaired, newest last. Damage is left out once a later scrub has completed
+// without finding it.
+func (m *Manager) Unrepaired() (all []Damage) {
+	p := m.position()
+	for _, d := range p.Damage {
+		if d.Repair == "" && !d.Time.Before(p.Covered) {
+			all = append(all, d)
+		}
+	}
+	return all
+}
+
 // Run scrubs the files whenever a scrub is due, until ctx is canceled.
 func (m *Manager) Run(ctx context.Context) {
 	for ctx.Err() == nil {
@@ -145,7 +157,7 @@ func (m *Manager) Run(ctx context.Context) {
 				m.cfg.Logger.Warn("the newest values are left out of the search for damage", zap.Error(err))
 			}
 			now := m.cfg.Clock.Now()
-			m.update(func(p *position) { p.UnderWay, p.After, p.Next = true, "", now.Add(m.cfg.Interval) })
+			m.update(func(p *position) { p.UnderWay, p.After, p.Began, p.Next = true, "", now, now.Add(m.cfg.Interval) })
 			m.save()
 		}
 		m.readAll(ctx)
@@ -290,7 +302,7 @@ func (m *Manager) readAll(ctx context.Context) {
 	}
 	now := m.cfg.Clock.Now()
 	m.update(func(p *position) {
-		p.UnderWay, p.Complete = false, now
+		p.UnderWay, p.Complete, p.Covered = false, now, p.Began
 		if p.unrepaired(m.cfg.Clock.Now().Add(-retryInterval)) {
 			p.Next = now.Add(min(m.cfg.Interval, retryInterval))
 		}

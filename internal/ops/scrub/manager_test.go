@@ -285,3 +285,27 @@ func TestRepairLimit(t *testing.T) {
 		must(t, m.Stop())
 	})
 }
+
+func TestUnrepairedEndsWithTheDamage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := memfs.NewMem()
+		m := start(t, disk, "")
+		defer func() { must(t, m.Stop()) }()
+		put(t, m)
+		scrub(t, m) // It seals the active segment.
+		victim := strings.TrimSuffix(newest(t, disk, "data/member/revlog", ".idx"), ".idx") + ".seg"
+		must(t, disk.Corrupt(victim, 200, 4))
+		for range 2 {
+			scrub(t, m)
+			problems := m.Report(t.Context()).Problems
+			if len(problems) != 1 || problems[0].Kind != "damaged_files" || !strings.Contains(problems[0].Text, victim) {
+				t.Errorf("problems after a scrub = %v, want damage in %s", problems, victim)
+			}
+		}
+		must(t, disk.Corrupt(victim, 200, 4)) // This flips the bit back.
+		scrub(t, m)
+		if got := m.Scrub.Unrepaired(); len(got) > 0 {
+			t.Errorf("Unrepaired after a clean scrub = %v, want nothing", got)
+		}
+	})
+}

@@ -18,6 +18,10 @@ type position struct {
 	Next time.Time `json:"next"`
 	// Complete is when the last scrub finished, or the zero time if none has.
 	Complete time.Time `json:"complete"`
+	// Began is when the latest scrub began, and Covered is when the last complete one did. Damage that is older than
+	// Covered was not found again, so it is gone.
+	Began   time.Time `json:"began,omitzero"`
+	Covered time.Time `json:"covered,omitzero"`
 	// UnderWay is set during a scrub. The After field names the last file that the scrub has read, if any.
 	UnderWay bool     `json:"underWay"`
 	After    string   `json:"after,omitempty"`
