@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
+	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/wire"
 	"keelson/internal/config"
@@ -229,12 +230,13 @@ func withBulkKeys(t *testing.T) *fixture {
 
 func bulkRange() *pb.RangeRequest { return &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")} }
 
-// TestEachBulkReadWaits checks that ranges in transactions and streams need a slot too. No read is rejected
-// for waiting, and the response to a write waits for a limited time.
+// TestEachBulkReadWaits checks that searches, and ranges in transactions and streams, need a slot too. No read is
+// rejected for waiting, and the response to a write waits for a limited time.
 func TestEachBulkReadWaits(t *testing.T) {
 	all := bulkRange()
 	for request, writes := range map[proto.Message]bool{
 		txnOf(rangeOp(all)): false, txnOf(putOp("a"), rangeOp(all)): true, all: false,
+		&keelsonv1.SearchKeysRequest{Key: all.Key, RangeEnd: all.RangeEnd}: false,
 	} {
 		f := withBulkKeys(t)
 		late := f.clock.Now().Add(5 * time.Second)
@@ -247,7 +249,14 @@ func TestEachBulkReadWaits(t *testing.T) {
 		}
 		release := take(1)
 		defer take(3)() // the reserve
-		done := later(func() error { return f.send(peer.NewContext(t.Context(), peerAt(2)), request) })
+		done := later(func() error {
+			ctx := peer.NewContext(t.Context(), peerAt(2))
+			if search, ok := request.(*keelsonv1.SearchKeysRequest); ok {
+				_, err := f.Operations.SearchKeys(ctx, search)
+				return err
+			}
+			return f.send(ctx, request)
+		})
 		for f.Queues.Report(late).Lanes[admission.Bulk].Queued == 0 {
 			runtime.Gosched()
 			if len(done) > 0 {

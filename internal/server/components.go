@@ -199,8 +199,8 @@ func (s *Server) Bind(r *replica.Replica) {
 	})
 	s.Operations = opssvc.New(opssvc.Config{
 		ID: c.MemberID, Name: c.Name, QuotaBytes: c.QuotaBytes,
-		ViewFor: c.Machine.ViewFor,
-		KV:      s.kv, Member: s, Queues: s.Queues, Callers: s.callers, Ready: s.ready, CatchUp: s.catchesUp,
+		ViewFor: c.Machine.ViewFor, AwaitScan: s.Reads.AwaitScan,
+		KV: s.kv, Member: s, Queues: s.Queues, Callers: s.callers, Ready: s.ready, CatchUp: s.catchesUp,
 		Clock: c.Clock, Life: s.life, Guard: c.Guard,
 	})
 	s.Operations.RestoreTimes(c.Sections)

@@ -188,6 +188,9 @@ func TestLargeWorkWaitsForMemory(t *testing.T) {
 		"History": func(ctx context.Context) error {
 			return one(f.Operations.History(ctx, &keelsonv1.HistoryRequest{Key: []byte("k000")}))
 		},
+		"SearchKeys": func(ctx context.Context) error {
+			return one(f.Operations.SearchKeys(ctx, &keelsonv1.SearchKeysRequest{Key: list.Key, RangeEnd: list.RangeEnd}))
+		},
 		"Hash":   func(ctx context.Context) error { return one(f.Maintenance.Hash(ctx, &pb.HashRequest{})) },
 		"HashKV": func(ctx context.Context) error { return one(f.Maintenance.HashKV(ctx, &pb.HashKVRequest{})) },
 		"Snapshot": func(ctx context.Context) error {

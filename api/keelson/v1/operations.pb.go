@@ -138,7 +138,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{12, 0}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{15, 0}
 }
 
 type EncryptionStatusRequest struct {
@@ -702,6 +702,194 @@ func (x *KeyVersion) GetUnixMs() int64 {
 	return 0
 }
 
+type SearchKeysRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// key and range_end select the keys to examine, as in etcd's RangeRequest.
+	Key      []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	RangeEnd []byte `protobuf:"bytes,2,opt,name=range_end,json=rangeEnd,proto3" json:"range_end,omitempty"`
+	// contains is the text to find, which is case-sensitive. If it is empty, every key matches.
+	Contains []byte `protobuf:"bytes,3,opt,name=contains,proto3" json:"contains,omitempty"`
+	// limit is the maximum number of keys to return, up to 1000. 0 means 1000.
+	Limit int32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	// deleted_only omits the keys that exist.
+	DeletedOnly   bool `protobuf:"varint,5,opt,name=deleted_only,json=deletedOnly,proto3" json:"deleted_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchKeysRequest) Reset() {
+	*x = SearchKeysRequest{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchKeysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchKeysRequest) ProtoMessage() {}
+
+func (x *SearchKeysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchKeysRequest.ProtoReflect.Descriptor instead.
+func (*SearchKeysRequest) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SearchKeysRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *SearchKeysRequest) GetRangeEnd() []byte {
+	if x != nil {
+		return x.RangeEnd
+	}
+	return nil
+}
+
+func (x *SearchKeysRequest) GetContains() []byte {
+	if x != nil {
+		return x.Contains
+	}
+	return nil
+}
+
+func (x *SearchKeysRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *SearchKeysRequest) GetDeletedOnly() bool {
+	if x != nil {
+		return x.DeletedOnly
+	}
+	return false
+}
+
+type SearchKeysResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// keys is sorted by key. It can be empty even though next is set.
+	Keys []*FoundKey `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	// next is the first key that was not examined, or empty if the search reached the end of the range.
+	// To continue, repeat the request with next as its key.
+	Next          []byte `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchKeysResponse) Reset() {
+	*x = SearchKeysResponse{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchKeysResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchKeysResponse) ProtoMessage() {}
+
+func (x *SearchKeysResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchKeysResponse.ProtoReflect.Descriptor instead.
+func (*SearchKeysResponse) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *SearchKeysResponse) GetKeys() []*FoundKey {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *SearchKeysResponse) GetNext() []byte {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
+
+type FoundKey struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// deleted_revision is the revision that deleted the key, or 0 if the key exists.
+	DeletedRevision int64 `protobuf:"varint,2,opt,name=deleted_revision,json=deletedRevision,proto3" json:"deleted_revision,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *FoundKey) Reset() {
+	*x = FoundKey{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FoundKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FoundKey) ProtoMessage() {}
+
+func (x *FoundKey) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FoundKey.ProtoReflect.Descriptor instead.
+func (*FoundKey) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *FoundKey) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *FoundKey) GetDeletedRevision() int64 {
+	if x != nil {
+		return x.DeletedRevision
+	}
+	return 0
+}
+
 type SeriesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// names selects the series; if it is empty, all are returned. Unknown names are ignored.
@@ -720,7 +908,7 @@ type SeriesRequest struct {
 
 func (x *SeriesRequest) Reset() {
 	*x = SeriesRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -732,7 +920,7 @@ func (x *SeriesRequest) String() string {
 func (*SeriesRequest) ProtoMessage() {}
 
 func (x *SeriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -745,7 +933,7 @@ func (x *SeriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeriesRequest.ProtoReflect.Descriptor instead.
 func (*SeriesRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{9}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SeriesRequest) GetNames() []string {
@@ -785,7 +973,7 @@ type SeriesResponse struct {
 
 func (x *SeriesResponse) Reset() {
 	*x = SeriesResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -797,7 +985,7 @@ func (x *SeriesResponse) String() string {
 func (*SeriesResponse) ProtoMessage() {}
 
 func (x *SeriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -810,7 +998,7 @@ func (x *SeriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeriesResponse.ProtoReflect.Descriptor instead.
 func (*SeriesResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{10}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SeriesResponse) GetMemberId() uint64 {
@@ -866,7 +1054,7 @@ type TimeSeries struct {
 
 func (x *TimeSeries) Reset() {
 	*x = TimeSeries{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -878,7 +1066,7 @@ func (x *TimeSeries) String() string {
 func (*TimeSeries) ProtoMessage() {}
 
 func (x *TimeSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -891,7 +1079,7 @@ func (x *TimeSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeSeries.ProtoReflect.Descriptor instead.
 func (*TimeSeries) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{11}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TimeSeries) GetName() string {
@@ -923,7 +1111,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -935,7 +1123,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,7 +1136,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{12}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Event) GetUnixMs() int64 {
@@ -987,7 +1175,7 @@ type ConsoleCodeRequest struct {
 
 func (x *ConsoleCodeRequest) Reset() {
 	*x = ConsoleCodeRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +1187,7 @@ func (x *ConsoleCodeRequest) String() string {
 func (*ConsoleCodeRequest) ProtoMessage() {}
 
 func (x *ConsoleCodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1200,7 @@ func (x *ConsoleCodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleCodeRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleCodeRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{13}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{16}
 }
 
 type ConsoleCodeResponse struct {
@@ -1027,7 +1215,7 @@ type ConsoleCodeResponse struct {
 
 func (x *ConsoleCodeResponse) Reset() {
 	*x = ConsoleCodeResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1039,7 +1227,7 @@ func (x *ConsoleCodeResponse) String() string {
 func (*ConsoleCodeResponse) ProtoMessage() {}
 
 func (x *ConsoleCodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1052,7 +1240,7 @@ func (x *ConsoleCodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleCodeResponse.ProtoReflect.Descriptor instead.
 func (*ConsoleCodeResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{14}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ConsoleCodeResponse) GetCode() string {
@@ -1077,7 +1265,7 @@ type BackupStatusRequest struct {
 
 func (x *BackupStatusRequest) Reset() {
 	*x = BackupStatusRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1089,7 +1277,7 @@ func (x *BackupStatusRequest) String() string {
 func (*BackupStatusRequest) ProtoMessage() {}
 
 func (x *BackupStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1102,7 +1290,7 @@ func (x *BackupStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatusRequest.ProtoReflect.Descriptor instead.
 func (*BackupStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{15}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{18}
 }
 
 type BackupStatusResponse struct {
@@ -1160,7 +1348,7 @@ type BackupStatusResponse struct {
 
 func (x *BackupStatusResponse) Reset() {
 	*x = BackupStatusResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1172,7 +1360,7 @@ func (x *BackupStatusResponse) String() string {
 func (*BackupStatusResponse) ProtoMessage() {}
 
 func (x *BackupStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1185,7 +1373,7 @@ func (x *BackupStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatusResponse.ProtoReflect.Descriptor instead.
 func (*BackupStatusResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{16}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BackupStatusResponse) GetMemberId() uint64 {
@@ -1374,7 +1562,7 @@ type BackupGap struct {
 
 func (x *BackupGap) Reset() {
 	*x = BackupGap{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1386,7 +1574,7 @@ func (x *BackupGap) String() string {
 func (*BackupGap) ProtoMessage() {}
 
 func (x *BackupGap) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1399,7 +1587,7 @@ func (x *BackupGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupGap.ProtoReflect.Descriptor instead.
 func (*BackupGap) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{17}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BackupGap) GetFromUnixMs() int64 {
@@ -1429,7 +1617,7 @@ type BackupNowRequest struct {
 
 func (x *BackupNowRequest) Reset() {
 	*x = BackupNowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1441,7 +1629,7 @@ func (x *BackupNowRequest) String() string {
 func (*BackupNowRequest) ProtoMessage() {}
 
 func (x *BackupNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1454,7 +1642,7 @@ func (x *BackupNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupNowRequest.ProtoReflect.Descriptor instead.
 func (*BackupNowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{18}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BackupNowRequest) GetWait() bool {
@@ -1483,7 +1671,7 @@ type BackupNowResponse struct {
 
 func (x *BackupNowResponse) Reset() {
 	*x = BackupNowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1495,7 +1683,7 @@ func (x *BackupNowResponse) String() string {
 func (*BackupNowResponse) ProtoMessage() {}
 
 func (x *BackupNowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1508,7 +1696,7 @@ func (x *BackupNowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupNowResponse.ProtoReflect.Descriptor instead.
 func (*BackupNowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{19}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BackupNowResponse) GetMemberId() uint64 {
@@ -1540,7 +1728,7 @@ type BackupCheckRequest struct {
 
 func (x *BackupCheckRequest) Reset() {
 	*x = BackupCheckRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1552,7 +1740,7 @@ func (x *BackupCheckRequest) String() string {
 func (*BackupCheckRequest) ProtoMessage() {}
 
 func (x *BackupCheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1565,7 +1753,7 @@ func (x *BackupCheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCheckRequest.ProtoReflect.Descriptor instead.
 func (*BackupCheckRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{20}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{23}
 }
 
 type BackupCheckResponse struct {
@@ -1580,7 +1768,7 @@ type BackupCheckResponse struct {
 
 func (x *BackupCheckResponse) Reset() {
 	*x = BackupCheckResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1592,7 +1780,7 @@ func (x *BackupCheckResponse) String() string {
 func (*BackupCheckResponse) ProtoMessage() {}
 
 func (x *BackupCheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1605,7 +1793,7 @@ func (x *BackupCheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCheckResponse.ProtoReflect.Descriptor instead.
 func (*BackupCheckResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{21}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BackupCheckResponse) GetMemberId() uint64 {
@@ -1639,7 +1827,7 @@ type BackupObjectsRequest struct {
 
 func (x *BackupObjectsRequest) Reset() {
 	*x = BackupObjectsRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1651,7 +1839,7 @@ func (x *BackupObjectsRequest) String() string {
 func (*BackupObjectsRequest) ProtoMessage() {}
 
 func (x *BackupObjectsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1664,7 +1852,7 @@ func (x *BackupObjectsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupObjectsRequest.ProtoReflect.Descriptor instead.
 func (*BackupObjectsRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{22}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BackupObjectsRequest) GetPrefix() string {
@@ -1684,7 +1872,7 @@ type BackupObjectsResponse struct {
 
 func (x *BackupObjectsResponse) Reset() {
 	*x = BackupObjectsResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1696,7 +1884,7 @@ func (x *BackupObjectsResponse) String() string {
 func (*BackupObjectsResponse) ProtoMessage() {}
 
 func (x *BackupObjectsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1709,7 +1897,7 @@ func (x *BackupObjectsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupObjectsResponse.ProtoReflect.Descriptor instead.
 func (*BackupObjectsResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{23}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BackupObjectsResponse) GetObjects() []*BackupObject {
@@ -1729,7 +1917,7 @@ type BackupObject struct {
 
 func (x *BackupObject) Reset() {
 	*x = BackupObject{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1741,7 +1929,7 @@ func (x *BackupObject) String() string {
 func (*BackupObject) ProtoMessage() {}
 
 func (x *BackupObject) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1754,7 +1942,7 @@ func (x *BackupObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupObject.ProtoReflect.Descriptor instead.
 func (*BackupObject) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{24}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *BackupObject) GetName() string {
@@ -1781,7 +1969,7 @@ type BackupReadRequest struct {
 
 func (x *BackupReadRequest) Reset() {
 	*x = BackupReadRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1793,7 +1981,7 @@ func (x *BackupReadRequest) String() string {
 func (*BackupReadRequest) ProtoMessage() {}
 
 func (x *BackupReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1806,7 +1994,7 @@ func (x *BackupReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReadRequest.ProtoReflect.Descriptor instead.
 func (*BackupReadRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{25}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BackupReadRequest) GetName() string {
@@ -1826,7 +2014,7 @@ type BackupReadResponse struct {
 
 func (x *BackupReadResponse) Reset() {
 	*x = BackupReadResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +2026,7 @@ func (x *BackupReadResponse) String() string {
 func (*BackupReadResponse) ProtoMessage() {}
 
 func (x *BackupReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +2039,7 @@ func (x *BackupReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReadResponse.ProtoReflect.Descriptor instead.
 func (*BackupReadResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{26}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BackupReadResponse) GetData() []byte {
@@ -1869,7 +2057,7 @@ type ScrubStatusRequest struct {
 
 func (x *ScrubStatusRequest) Reset() {
 	*x = ScrubStatusRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1881,7 +2069,7 @@ func (x *ScrubStatusRequest) String() string {
 func (*ScrubStatusRequest) ProtoMessage() {}
 
 func (x *ScrubStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1894,7 +2082,7 @@ func (x *ScrubStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatusRequest.ProtoReflect.Descriptor instead.
 func (*ScrubStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{27}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{30}
 }
 
 type ScrubStatusResponse struct {
@@ -1921,7 +2109,7 @@ type ScrubStatusResponse struct {
 
 func (x *ScrubStatusResponse) Reset() {
 	*x = ScrubStatusResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1933,7 +2121,7 @@ func (x *ScrubStatusResponse) String() string {
 func (*ScrubStatusResponse) ProtoMessage() {}
 
 func (x *ScrubStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1946,7 +2134,7 @@ func (x *ScrubStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatusResponse.ProtoReflect.Descriptor instead.
 func (*ScrubStatusResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{28}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ScrubStatusResponse) GetMemberId() uint64 {
@@ -2027,7 +2215,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2039,7 +2227,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2052,7 +2240,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{29}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Damage) GetUnixMs() int64 {
@@ -2098,7 +2286,7 @@ type ScrubNowRequest struct {
 
 func (x *ScrubNowRequest) Reset() {
 	*x = ScrubNowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2298,7 @@ func (x *ScrubNowRequest) String() string {
 func (*ScrubNowRequest) ProtoMessage() {}
 
 func (x *ScrubNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2311,7 @@ func (x *ScrubNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNowRequest.ProtoReflect.Descriptor instead.
 func (*ScrubNowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{30}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{33}
 }
 
 type ScrubNowResponse struct {
@@ -2135,7 +2323,7 @@ type ScrubNowResponse struct {
 
 func (x *ScrubNowResponse) Reset() {
 	*x = ScrubNowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2147,7 +2335,7 @@ func (x *ScrubNowResponse) String() string {
 func (*ScrubNowResponse) ProtoMessage() {}
 
 func (x *ScrubNowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2160,7 +2348,7 @@ func (x *ScrubNowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNowResponse.ProtoReflect.Descriptor instead.
 func (*ScrubNowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{31}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ScrubNowResponse) GetMemberId() uint64 {
@@ -2178,7 +2366,7 @@ type AdmissionRequest struct {
 
 func (x *AdmissionRequest) Reset() {
 	*x = AdmissionRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2190,7 +2378,7 @@ func (x *AdmissionRequest) String() string {
 func (*AdmissionRequest) ProtoMessage() {}
 
 func (x *AdmissionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2203,7 +2391,7 @@ func (x *AdmissionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionRequest.ProtoReflect.Descriptor instead.
 func (*AdmissionRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{32}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{35}
 }
 
 type AdmissionResponse struct {
@@ -2228,7 +2416,7 @@ type AdmissionResponse struct {
 
 func (x *AdmissionResponse) Reset() {
 	*x = AdmissionResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2240,7 +2428,7 @@ func (x *AdmissionResponse) String() string {
 func (*AdmissionResponse) ProtoMessage() {}
 
 func (x *AdmissionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2253,7 +2441,7 @@ func (x *AdmissionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionResponse.ProtoReflect.Descriptor instead.
 func (*AdmissionResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{33}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AdmissionResponse) GetMemberId() uint64 {
@@ -2333,7 +2521,7 @@ type AdmissionLane struct {
 
 func (x *AdmissionLane) Reset() {
 	*x = AdmissionLane{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2345,7 +2533,7 @@ func (x *AdmissionLane) String() string {
 func (*AdmissionLane) ProtoMessage() {}
 
 func (x *AdmissionLane) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2358,7 +2546,7 @@ func (x *AdmissionLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionLane.ProtoReflect.Descriptor instead.
 func (*AdmissionLane) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{34}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AdmissionLane) GetName() string {
@@ -2410,7 +2598,7 @@ type AdmissionClient struct {
 
 func (x *AdmissionClient) Reset() {
 	*x = AdmissionClient{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2422,7 +2610,7 @@ func (x *AdmissionClient) String() string {
 func (*AdmissionClient) ProtoMessage() {}
 
 func (x *AdmissionClient) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2435,7 +2623,7 @@ func (x *AdmissionClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionClient.ProtoReflect.Descriptor instead.
 func (*AdmissionClient) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{35}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AdmissionClient) GetName() string {
@@ -2504,7 +2692,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +2704,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +2717,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{36}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Refusal) GetUnixMs() int64 {
@@ -2596,7 +2784,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2608,7 +2796,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2621,7 +2809,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{37}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Limit) GetName() string {
@@ -2717,7 +2905,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2729,7 +2917,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2742,7 +2930,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{38}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *UsageRequest) GetPrefix() []byte {
@@ -2819,7 +3007,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2831,7 +3019,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2844,7 +3032,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{39}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UsageResponse) GetMemberId() uint64 {
@@ -2955,7 +3143,7 @@ type UsageGroup struct {
 
 func (x *UsageGroup) Reset() {
 	*x = UsageGroup{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2967,7 +3155,7 @@ func (x *UsageGroup) String() string {
 func (*UsageGroup) ProtoMessage() {}
 
 func (x *UsageGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2980,7 +3168,7 @@ func (x *UsageGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageGroup.ProtoReflect.Descriptor instead.
 func (*UsageGroup) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{40}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UsageGroup) GetName() string {
@@ -3043,7 +3231,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3055,7 +3243,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3068,7 +3256,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{41}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *TopRequest) GetLimit() int32 {
@@ -3103,7 +3291,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3115,7 +3303,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3128,7 +3316,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{42}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TopResponse) GetMemberId() uint64 {
@@ -3244,7 +3432,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3256,7 +3444,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3269,7 +3457,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{43}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Work) GetName() string {
@@ -3422,7 +3610,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3434,7 +3622,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3447,7 +3635,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{44}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SlowRequest) GetLimit() int32 {
@@ -3469,7 +3657,7 @@ type SlowResponse struct {
 
 func (x *SlowResponse) Reset() {
 	*x = SlowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3481,7 +3669,7 @@ func (x *SlowResponse) String() string {
 func (*SlowResponse) ProtoMessage() {}
 
 func (x *SlowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3494,7 +3682,7 @@ func (x *SlowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowResponse.ProtoReflect.Descriptor instead.
 func (*SlowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{45}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SlowResponse) GetMemberId() uint64 {
@@ -3547,7 +3735,7 @@ type SlowCall struct {
 
 func (x *SlowCall) Reset() {
 	*x = SlowCall{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3559,7 +3747,7 @@ func (x *SlowCall) String() string {
 func (*SlowCall) ProtoMessage() {}
 
 func (x *SlowCall) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3572,7 +3760,7 @@ func (x *SlowCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowCall.ProtoReflect.Descriptor instead.
 func (*SlowCall) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{46}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SlowCall) GetUnixMs() int64 {
@@ -3710,7 +3898,19 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"KeyVersion\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\bR\adeleted\x12\x17\n" +
-	"\aunix_ms\x18\x03 \x01(\x03R\x06unixMs\"`\n" +
+	"\aunix_ms\x18\x03 \x01(\x03R\x06unixMs\"\x97\x01\n" +
+	"\x11SearchKeysRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x1b\n" +
+	"\trange_end\x18\x02 \x01(\fR\brangeEnd\x12\x1a\n" +
+	"\bcontains\x18\x03 \x01(\fR\bcontains\x12\x14\n" +
+	"\x05limit\x18\x04 \x01(\x05R\x05limit\x12!\n" +
+	"\fdeleted_only\x18\x05 \x01(\bR\vdeletedOnly\"R\n" +
+	"\x12SearchKeysResponse\x12(\n" +
+	"\x04keys\x18\x01 \x03(\v2\x14.keelson.v1.FoundKeyR\x04keys\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\fR\x04next\"G\n" +
+	"\bFoundKey\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12)\n" +
+	"\x10deleted_revision\x18\x02 \x01(\x03R\x0fdeletedRevision\"`\n" +
 	"\rSeriesRequest\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\x12 \n" +
 	"\ffrom_unix_ms\x18\x02 \x01(\x03R\n" +
@@ -3973,8 +4173,7 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"applyingUs\x12\x1d\n" +
 	"\n" +
 	"reading_us\x18\v \x01(\x03R\treadingUs\x12\x12\n" +
-	"\x04keys\x18\f \x01(\x03R\x04keys2\xe5\n" +
-	"\n" +
+	"\x04keys\x18\f \x01(\x03R\x04keys2\xb4\v\n" +
 	"\n" +
 	"Operations\x12A\n" +
 	"\x06Survey\x12\x19.keelson.v1.SurveyRequest\x1a\x1a.keelson.v1.SurveyResponse\"\x00\x12_\n" +
@@ -3983,7 +4182,9 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"RotateKeys\x12\x1d.keelson.v1.RotateKeysRequest\x1a\x1e.keelson.v1.RotateKeysResponse\"\x00\x12M\n" +
 	"\n" +
 	"RevisionAt\x12\x1d.keelson.v1.RevisionAtRequest\x1a\x1e.keelson.v1.RevisionAtResponse\"\x00\x12D\n" +
-	"\aHistory\x12\x1a.keelson.v1.HistoryRequest\x1a\x1b.keelson.v1.HistoryResponse\"\x00\x12A\n" +
+	"\aHistory\x12\x1a.keelson.v1.HistoryRequest\x1a\x1b.keelson.v1.HistoryResponse\"\x00\x12M\n" +
+	"\n" +
+	"SearchKeys\x12\x1d.keelson.v1.SearchKeysRequest\x1a\x1e.keelson.v1.SearchKeysResponse\"\x00\x12A\n" +
 	"\x06Series\x12\x19.keelson.v1.SeriesRequest\x1a\x1a.keelson.v1.SeriesResponse\"\x00\x12P\n" +
 	"\vConsoleCode\x12\x1e.keelson.v1.ConsoleCodeRequest\x1a\x1f.keelson.v1.ConsoleCodeResponse\"\x00\x12S\n" +
 	"\fBackupStatus\x12\x1f.keelson.v1.BackupStatusRequest\x1a .keelson.v1.BackupStatusResponse\"\x00\x12J\n" +
@@ -4012,7 +4213,7 @@ func file_api_keelson_v1_operations_proto_rawDescGZIP() []byte {
 }
 
 var file_api_keelson_v1_operations_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_api_keelson_v1_operations_proto_goTypes = []any{
 	(EncryptionStatusResponse_State)(0), // 0: keelson.v1.EncryptionStatusResponse.State
 	(Event_Kind)(0),                     // 1: keelson.v1.Event.Kind
@@ -4025,109 +4226,115 @@ var file_api_keelson_v1_operations_proto_goTypes = []any{
 	(*HistoryRequest)(nil),              // 8: keelson.v1.HistoryRequest
 	(*HistoryResponse)(nil),             // 9: keelson.v1.HistoryResponse
 	(*KeyVersion)(nil),                  // 10: keelson.v1.KeyVersion
-	(*SeriesRequest)(nil),               // 11: keelson.v1.SeriesRequest
-	(*SeriesResponse)(nil),              // 12: keelson.v1.SeriesResponse
-	(*TimeSeries)(nil),                  // 13: keelson.v1.TimeSeries
-	(*Event)(nil),                       // 14: keelson.v1.Event
-	(*ConsoleCodeRequest)(nil),          // 15: keelson.v1.ConsoleCodeRequest
-	(*ConsoleCodeResponse)(nil),         // 16: keelson.v1.ConsoleCodeResponse
-	(*BackupStatusRequest)(nil),         // 17: keelson.v1.BackupStatusRequest
-	(*BackupStatusResponse)(nil),        // 18: keelson.v1.BackupStatusResponse
-	(*BackupGap)(nil),                   // 19: keelson.v1.BackupGap
-	(*BackupNowRequest)(nil),            // 20: keelson.v1.BackupNowRequest
-	(*BackupNowResponse)(nil),           // 21: keelson.v1.BackupNowResponse
-	(*BackupCheckRequest)(nil),          // 22: keelson.v1.BackupCheckRequest
-	(*BackupCheckResponse)(nil),         // 23: keelson.v1.BackupCheckResponse
-	(*BackupObjectsRequest)(nil),        // 24: keelson.v1.BackupObjectsRequest
-	(*BackupObjectsResponse)(nil),       // 25: keelson.v1.BackupObjectsResponse
-	(*BackupObject)(nil),                // 26: keelson.v1.BackupObject
-	(*BackupReadRequest)(nil),           // 27: keelson.v1.BackupReadRequest
-	(*BackupReadResponse)(nil),          // 28: keelson.v1.BackupReadResponse
-	(*ScrubStatusRequest)(nil),          // 29: keelson.v1.ScrubStatusRequest
-	(*ScrubStatusResponse)(nil),         // 30: keelson.v1.ScrubStatusResponse
-	(*Damage)(nil),                      // 31: keelson.v1.Damage
-	(*ScrubNowRequest)(nil),             // 32: keelson.v1.ScrubNowRequest
-	(*ScrubNowResponse)(nil),            // 33: keelson.v1.ScrubNowResponse
-	(*AdmissionRequest)(nil),            // 34: keelson.v1.AdmissionRequest
-	(*AdmissionResponse)(nil),           // 35: keelson.v1.AdmissionResponse
-	(*AdmissionLane)(nil),               // 36: keelson.v1.AdmissionLane
-	(*AdmissionClient)(nil),             // 37: keelson.v1.AdmissionClient
-	(*Refusal)(nil),                     // 38: keelson.v1.Refusal
-	(*Limit)(nil),                       // 39: keelson.v1.Limit
-	(*UsageRequest)(nil),                // 40: keelson.v1.UsageRequest
-	(*UsageResponse)(nil),               // 41: keelson.v1.UsageResponse
-	(*UsageGroup)(nil),                  // 42: keelson.v1.UsageGroup
-	(*TopRequest)(nil),                  // 43: keelson.v1.TopRequest
-	(*TopResponse)(nil),                 // 44: keelson.v1.TopResponse
-	(*Work)(nil),                        // 45: keelson.v1.Work
-	(*SlowRequest)(nil),                 // 46: keelson.v1.SlowRequest
-	(*SlowResponse)(nil),                // 47: keelson.v1.SlowResponse
-	(*SlowCall)(nil),                    // 48: keelson.v1.SlowCall
-	(*SurveyRequest)(nil),               // 49: keelson.v1.SurveyRequest
-	(*SurveyResponse)(nil),              // 50: keelson.v1.SurveyResponse
+	(*SearchKeysRequest)(nil),           // 11: keelson.v1.SearchKeysRequest
+	(*SearchKeysResponse)(nil),          // 12: keelson.v1.SearchKeysResponse
+	(*FoundKey)(nil),                    // 13: keelson.v1.FoundKey
+	(*SeriesRequest)(nil),               // 14: keelson.v1.SeriesRequest
+	(*SeriesResponse)(nil),              // 15: keelson.v1.SeriesResponse
+	(*TimeSeries)(nil),                  // 16: keelson.v1.TimeSeries
+	(*Event)(nil),                       // 17: keelson.v1.Event
+	(*ConsoleCodeRequest)(nil),          // 18: keelson.v1.ConsoleCodeRequest
+	(*ConsoleCodeResponse)(nil),         // 19: keelson.v1.ConsoleCodeResponse
+	(*BackupStatusRequest)(nil),         // 20: keelson.v1.BackupStatusRequest
+	(*BackupStatusResponse)(nil),        // 21: keelson.v1.BackupStatusResponse
+	(*BackupGap)(nil),                   // 22: keelson.v1.BackupGap
+	(*BackupNowRequest)(nil),            // 23: keelson.v1.BackupNowRequest
+	(*BackupNowResponse)(nil),           // 24: keelson.v1.BackupNowResponse
+	(*BackupCheckRequest)(nil),          // 25: keelson.v1.BackupCheckRequest
+	(*BackupCheckResponse)(nil),         // 26: keelson.v1.BackupCheckResponse
+	(*BackupObjectsRequest)(nil),        // 27: keelson.v1.BackupObjectsRequest
+	(*BackupObjectsResponse)(nil),       // 28: keelson.v1.BackupObjectsResponse
+	(*BackupObject)(nil),                // 29: keelson.v1.BackupObject
+	(*BackupReadRequest)(nil),           // 30: keelson.v1.BackupReadRequest
+	(*BackupReadResponse)(nil),          // 31: keelson.v1.BackupReadResponse
+	(*ScrubStatusRequest)(nil),          // 32: keelson.v1.ScrubStatusRequest
+	(*ScrubStatusResponse)(nil),         // 33: keelson.v1.ScrubStatusResponse
+	(*Damage)(nil),                      // 34: keelson.v1.Damage
+	(*ScrubNowRequest)(nil),             // 35: keelson.v1.ScrubNowRequest
+	(*ScrubNowResponse)(nil),            // 36: keelson.v1.ScrubNowResponse
+	(*AdmissionRequest)(nil),            // 37: keelson.v1.AdmissionRequest
+	(*AdmissionResponse)(nil),           // 38: keelson.v1.AdmissionResponse
+	(*AdmissionLane)(nil),               // 39: keelson.v1.AdmissionLane
+	(*AdmissionClient)(nil),             // 40: keelson.v1.AdmissionClient
+	(*Refusal)(nil),                     // 41: keelson.v1.Refusal
+	(*Limit)(nil),                       // 42: keelson.v1.Limit
+	(*UsageRequest)(nil),                // 43: keelson.v1.UsageRequest
+	(*UsageResponse)(nil),               // 44: keelson.v1.UsageResponse
+	(*UsageGroup)(nil),                  // 45: keelson.v1.UsageGroup
+	(*TopRequest)(nil),                  // 46: keelson.v1.TopRequest
+	(*TopResponse)(nil),                 // 47: keelson.v1.TopResponse
+	(*Work)(nil),                        // 48: keelson.v1.Work
+	(*SlowRequest)(nil),                 // 49: keelson.v1.SlowRequest
+	(*SlowResponse)(nil),                // 50: keelson.v1.SlowResponse
+	(*SlowCall)(nil),                    // 51: keelson.v1.SlowCall
+	(*SurveyRequest)(nil),               // 52: keelson.v1.SurveyRequest
+	(*SurveyResponse)(nil),              // 53: keelson.v1.SurveyResponse
 }
 var file_api_keelson_v1_operations_proto_depIdxs = []int32{
 	0,  // 0: keelson.v1.EncryptionStatusResponse.state:type_name -> keelson.v1.EncryptionStatusResponse.State
 	10, // 1: keelson.v1.HistoryResponse.versions:type_name -> keelson.v1.KeyVersion
-	13, // 2: keelson.v1.SeriesResponse.series:type_name -> keelson.v1.TimeSeries
-	14, // 3: keelson.v1.SeriesResponse.events:type_name -> keelson.v1.Event
-	1,  // 4: keelson.v1.Event.kind:type_name -> keelson.v1.Event.Kind
-	19, // 5: keelson.v1.BackupStatusResponse.gaps:type_name -> keelson.v1.BackupGap
-	18, // 6: keelson.v1.BackupCheckResponse.status:type_name -> keelson.v1.BackupStatusResponse
-	26, // 7: keelson.v1.BackupObjectsResponse.objects:type_name -> keelson.v1.BackupObject
-	31, // 8: keelson.v1.ScrubStatusResponse.damage:type_name -> keelson.v1.Damage
-	36, // 9: keelson.v1.AdmissionResponse.lanes:type_name -> keelson.v1.AdmissionLane
-	37, // 10: keelson.v1.AdmissionResponse.clients:type_name -> keelson.v1.AdmissionClient
-	39, // 11: keelson.v1.AdmissionResponse.limits:type_name -> keelson.v1.Limit
-	38, // 12: keelson.v1.AdmissionClient.refusals:type_name -> keelson.v1.Refusal
-	42, // 13: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
-	42, // 14: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
-	45, // 15: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
-	45, // 16: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
-	45, // 17: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
-	45, // 18: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
-	48, // 19: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
-	49, // 20: keelson.v1.Operations.Survey:input_type -> keelson.v1.SurveyRequest
-	2,  // 21: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
-	4,  // 22: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
-	6,  // 23: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
-	8,  // 24: keelson.v1.Operations.History:input_type -> keelson.v1.HistoryRequest
-	11, // 25: keelson.v1.Operations.Series:input_type -> keelson.v1.SeriesRequest
-	15, // 26: keelson.v1.Operations.ConsoleCode:input_type -> keelson.v1.ConsoleCodeRequest
-	17, // 27: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
-	20, // 28: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
-	22, // 29: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
-	24, // 30: keelson.v1.Operations.BackupObjects:input_type -> keelson.v1.BackupObjectsRequest
-	27, // 31: keelson.v1.Operations.BackupRead:input_type -> keelson.v1.BackupReadRequest
-	29, // 32: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
-	32, // 33: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
-	34, // 34: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
-	40, // 35: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
-	43, // 36: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
-	46, // 37: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
-	50, // 38: keelson.v1.Operations.Survey:output_type -> keelson.v1.SurveyResponse
-	3,  // 39: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
-	5,  // 40: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
-	7,  // 41: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
-	9,  // 42: keelson.v1.Operations.History:output_type -> keelson.v1.HistoryResponse
-	12, // 43: keelson.v1.Operations.Series:output_type -> keelson.v1.SeriesResponse
-	16, // 44: keelson.v1.Operations.ConsoleCode:output_type -> keelson.v1.ConsoleCodeResponse
-	18, // 45: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
-	21, // 46: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
-	23, // 47: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
-	25, // 48: keelson.v1.Operations.BackupObjects:output_type -> keelson.v1.BackupObjectsResponse
-	28, // 49: keelson.v1.Operations.BackupRead:output_type -> keelson.v1.BackupReadResponse
-	30, // 50: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
-	33, // 51: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
-	35, // 52: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
-	41, // 53: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
-	44, // 54: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
-	47, // 55: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
-	38, // [38:56] is the sub-list for method output_type
-	20, // [20:38] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	13, // 2: keelson.v1.SearchKeysResponse.keys:type_name -> keelson.v1.FoundKey
+	16, // 3: keelson.v1.SeriesResponse.series:type_name -> keelson.v1.TimeSeries
+	17, // 4: keelson.v1.SeriesResponse.events:type_name -> keelson.v1.Event
+	1,  // 5: keelson.v1.Event.kind:type_name -> keelson.v1.Event.Kind
+	22, // 6: keelson.v1.BackupStatusResponse.gaps:type_name -> keelson.v1.BackupGap
+	21, // 7: keelson.v1.BackupCheckResponse.status:type_name -> keelson.v1.BackupStatusResponse
+	29, // 8: keelson.v1.BackupObjectsResponse.objects:type_name -> keelson.v1.BackupObject
+	34, // 9: keelson.v1.ScrubStatusResponse.damage:type_name -> keelson.v1.Damage
+	39, // 10: keelson.v1.AdmissionResponse.lanes:type_name -> keelson.v1.AdmissionLane
+	40, // 11: keelson.v1.AdmissionResponse.clients:type_name -> keelson.v1.AdmissionClient
+	42, // 12: keelson.v1.AdmissionResponse.limits:type_name -> keelson.v1.Limit
+	41, // 13: keelson.v1.AdmissionClient.refusals:type_name -> keelson.v1.Refusal
+	45, // 14: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
+	45, // 15: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
+	48, // 16: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
+	48, // 17: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
+	48, // 18: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
+	48, // 19: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
+	51, // 20: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
+	52, // 21: keelson.v1.Operations.Survey:input_type -> keelson.v1.SurveyRequest
+	2,  // 22: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
+	4,  // 23: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
+	6,  // 24: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
+	8,  // 25: keelson.v1.Operations.History:input_type -> keelson.v1.HistoryRequest
+	11, // 26: keelson.v1.Operations.SearchKeys:input_type -> keelson.v1.SearchKeysRequest
+	14, // 27: keelson.v1.Operations.Series:input_type -> keelson.v1.SeriesRequest
+	18, // 28: keelson.v1.Operations.ConsoleCode:input_type -> keelson.v1.ConsoleCodeRequest
+	20, // 29: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
+	23, // 30: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
+	25, // 31: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
+	27, // 32: keelson.v1.Operations.BackupObjects:input_type -> keelson.v1.BackupObjectsRequest
+	30, // 33: keelson.v1.Operations.BackupRead:input_type -> keelson.v1.BackupReadRequest
+	32, // 34: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
+	35, // 35: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
+	37, // 36: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
+	43, // 37: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
+	46, // 38: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
+	49, // 39: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
+	53, // 40: keelson.v1.Operations.Survey:output_type -> keelson.v1.SurveyResponse
+	3,  // 41: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
+	5,  // 42: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
+	7,  // 43: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
+	9,  // 44: keelson.v1.Operations.History:output_type -> keelson.v1.HistoryResponse
+	12, // 45: keelson.v1.Operations.SearchKeys:output_type -> keelson.v1.SearchKeysResponse
+	15, // 46: keelson.v1.Operations.Series:output_type -> keelson.v1.SeriesResponse
+	19, // 47: keelson.v1.Operations.ConsoleCode:output_type -> keelson.v1.ConsoleCodeResponse
+	21, // 48: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
+	24, // 49: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
+	26, // 50: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
+	28, // 51: keelson.v1.Operations.BackupObjects:output_type -> keelson.v1.BackupObjectsResponse
+	31, // 52: keelson.v1.Operations.BackupRead:output_type -> keelson.v1.BackupReadResponse
+	33, // 53: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
+	36, // 54: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
+	38, // 55: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
+	44, // 56: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
+	47, // 57: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
+	50, // 58: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
+	40, // [40:59] is the sub-list for method output_type
+	21, // [21:40] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_api_keelson_v1_operations_proto_init() }
@@ -4142,7 +4349,7 @@ func file_api_keelson_v1_operations_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_keelson_v1_operations_proto_rawDesc), len(file_api_keelson_v1_operations_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   47,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

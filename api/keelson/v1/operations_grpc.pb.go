@@ -27,6 +27,7 @@ const (
 	Operations_RotateKeys_FullMethodName       = "/keelson.v1.Operations/RotateKeys"
 	Operations_RevisionAt_FullMethodName       = "/keelson.v1.Operations/RevisionAt"
 	Operations_History_FullMethodName          = "/keelson.v1.Operations/History"
+	Operations_SearchKeys_FullMethodName       = "/keelson.v1.Operations/SearchKeys"
 	Operations_Series_FullMethodName           = "/keelson.v1.Operations/Series"
 	Operations_ConsoleCode_FullMethodName      = "/keelson.v1.Operations/ConsoleCode"
 	Operations_BackupStatus_FullMethodName     = "/keelson.v1.Operations/BackupStatus"
@@ -65,6 +66,10 @@ type OperationsClient interface {
 	// History lists the versions of a key that the store still has, including those from before a
 	// deletion. Any user who may read the key may call it.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error)
+	// SearchKeys finds the keys in a range that contain a text, including deleted keys whose last value
+	// has not been compacted. It reads no values. One call examines a limited number of keys, and says
+	// where to continue. Any user who may read the whole range may call it.
+	SearchKeys(ctx context.Context, in *SearchKeysRequest, opts ...grpc.CallOption) (*SearchKeysResponse, error)
 	// Series returns the metrics and events recorded since the member started, for up to one day. Any
 	// user may call it.
 	Series(ctx context.Context, in *SeriesRequest, opts ...grpc.CallOption) (*SeriesResponse, error)
@@ -152,6 +157,16 @@ func (c *operationsClient) History(ctx context.Context, in *HistoryRequest, opts
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(HistoryResponse)
 	err := c.cc.Invoke(ctx, Operations_History_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operationsClient) SearchKeys(ctx context.Context, in *SearchKeysRequest, opts ...grpc.CallOption) (*SearchKeysResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SearchKeysResponse)
+	err := c.cc.Invoke(ctx, Operations_SearchKeys_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -329,6 +344,10 @@ type OperationsServer interface {
 	// History lists the versions of a key that the store still has, including those from before a
 	// deletion. Any user who may read the key may call it.
 	History(context.Context, *HistoryRequest) (*HistoryResponse, error)
+	// SearchKeys finds the keys in a range that contain a text, including deleted keys whose last value
+	// has not been compacted. It reads no values. One call examines a limited number of keys, and says
+	// where to continue. Any user who may read the whole range may call it.
+	SearchKeys(context.Context, *SearchKeysRequest) (*SearchKeysResponse, error)
 	// Series returns the metrics and events recorded since the member started, for up to one day. Any
 	// user may call it.
 	Series(context.Context, *SeriesRequest) (*SeriesResponse, error)
@@ -386,6 +405,9 @@ func (UnimplementedOperationsServer) RevisionAt(context.Context, *RevisionAtRequ
 }
 func (UnimplementedOperationsServer) History(context.Context, *HistoryRequest) (*HistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method History not implemented")
+}
+func (UnimplementedOperationsServer) SearchKeys(context.Context, *SearchKeysRequest) (*SearchKeysResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SearchKeys not implemented")
 }
 func (UnimplementedOperationsServer) Series(context.Context, *SeriesRequest) (*SeriesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Series not implemented")
@@ -533,6 +555,24 @@ func _Operations_History_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(OperationsServer).History(ctx, req.(*HistoryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operations_SearchKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SearchKeysRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperationsServer).SearchKeys(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operations_SearchKeys_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperationsServer).SearchKeys(ctx, req.(*SearchKeysRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -783,6 +823,10 @@ var Operations_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "History",
 			Handler:    _Operations_History_Handler,
+		},
+		{
+			MethodName: "SearchKeys",
+			Handler:    _Operations_SearchKeys_Handler,
 		},
 		{
 			MethodName: "Series",

@@ -155,6 +155,7 @@ type Operations interface {
 	RotateKeys(context.Context, *keelsonv1.RotateKeysRequest) (*keelsonv1.RotateKeysResponse, error)
 	RevisionAt(context.Context, *keelsonv1.RevisionAtRequest) (*keelsonv1.RevisionAtResponse, error)
 	History(context.Context, *keelsonv1.HistoryRequest) (*keelsonv1.HistoryResponse, error)
+	SearchKeys(context.Context, *keelsonv1.SearchKeysRequest) (*keelsonv1.SearchKeysResponse, error)
 	Series(context.Context, *keelsonv1.SeriesRequest) (*keelsonv1.SeriesResponse, error)
 	ConsoleCode(context.Context, *keelsonv1.ConsoleCodeRequest) (*keelsonv1.ConsoleCodeResponse, error)
 	BackupStatus(context.Context, *keelsonv1.BackupStatusRequest) (*keelsonv1.BackupStatusResponse, error)

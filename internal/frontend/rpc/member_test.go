@@ -352,6 +352,10 @@ func (m *fakeMember) History(context.Context, *keelsonv1.HistoryRequest) (*keels
 	return &keelsonv1.HistoryResponse{}, m.called("History")
 }
 
+func (m *fakeMember) SearchKeys(context.Context, *keelsonv1.SearchKeysRequest) (*keelsonv1.SearchKeysResponse, error) {
+	return &keelsonv1.SearchKeysResponse{}, m.called("SearchKeys")
+}
+
 func (m *fakeMember) Series(context.Context, *keelsonv1.SeriesRequest) (*keelsonv1.SeriesResponse, error) {
 	return &keelsonv1.SeriesResponse{}, m.called("Series")
 }

@@ -86,6 +86,7 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 	unary(s, "RotateKeys", d.Operations.RotateKeys)
 	guardedUnary(s, "RevisionAt", d.Operations.RevisionAt)
 	guardedUnary(s, "History", listing(d.Operations.History))
+	guardedUnary(s, "SearchKeys", listing(d.Operations.SearchKeys))
 	guardedUnary(s, "Series", d.Operations.Series)
 	guardedUnary(s, "ConsoleCode", d.Operations.ConsoleCode)
 	guardedUnary(s, "BackupStatus", d.Operations.BackupStatus)

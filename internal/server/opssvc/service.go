@@ -24,6 +24,9 @@ type Config struct {
 	KV *mvcc.Store
 	// ViewFor returns the view for a client's read; see state.Machine.ViewFor.
 	ViewFor func(auth.Caller) (*mvcc.View, error)
+	// AwaitScan waits for a client's turn to examine keys; see readsvc.Service.AwaitScan.
+	AwaitScan func(ctx context.Context, who auth.Caller, r base.KeyRange, keys int) (release func(), err error)
+
 	Member  Member
 	Queues  Queues
 	Callers *caller.Resolver

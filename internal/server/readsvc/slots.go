@@ -8,7 +8,10 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
 	"keelson/internal/server/admission"
+	"keelson/internal/server/caller"
+	"keelson/internal/state/auth"
 	"keelson/internal/state/mvcc"
 )
 
@@ -76,6 +79,27 @@ func (s *Service) takeSlot(ctx context.Context, r slotUser, ticket admission.Tic
 		}
 	}
 	return func() { s.cfg.Queues.Leave(&t.ticket, s.cfg.Clock.Now()) }, err
+}
+
+// AwaitScan admits a request other than a Range that examines up to the given number of keys in r. The request counts
+// against the limits as a Range does, and waits for a slot in the bulk lane. Its permissions must already have been
+// checked. Unless AwaitScan fails, the caller must call release after the scan.
+func (s *Service) AwaitScan(
+	ctx context.Context,
+	who auth.Caller,
+	r base.KeyRange,
+	keys int,
+) (release func(), err error) {
+	from := admission.Origin{Peer: caller.FromContext(ctx).Peer(), User: who.Name()}
+	if err := s.cfg.Limits.ChargeRange(from, &wire.RangeRequest{Key: r.Key, RangeEnd: r.End}); err != nil {
+		return nil, err
+	}
+	release, err = s.takeSlot(ctx, slotUser{from: from, key: r.Key, end: r.End, bulk: true}, admission.Ticket{Keys: keys})
+	if err != nil {
+		release()
+		return nil, err
+	}
+	return release, nil
 }
 
 // AwaitTurn implements grpcserver.PacedSource.

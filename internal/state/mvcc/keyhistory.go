@@ -1,5 +1,10 @@
 package mvcc
 
+import (
+	"keelson/internal/base"
+	"keelson/internal/state/mvcc/keyindex"
+)
+
 // KeyVersion is a put or a delete of a key.
 type KeyVersion struct {
 	Revision int64
@@ -19,4 +24,17 @@ func (v *View) KeyHistory(key []byte, limit int) []KeyVersion {
 		at = mod.Main - 1
 	}
 	return all
+}
+
+// ScanKeys calls yield for each key that the index has in a range, in order, until yield returns false. It passes
+// the key's newest version, which may be a deletion, and the number of its versions. The key is valid only during
+// the call. ScanKeys reads no records.
+func (v *View) ScanKeys(kr base.KeyRange, yield func(key []byte, newest KeyVersion, versions int) bool) {
+	if kr.IsEmpty() {
+		return
+	}
+	lo, hi := kr.Bounds()
+	v.root.ScanAll(lo, hi, func(key []byte, olds []keyindex.Old, latest Entry) bool {
+		return yield(key, KeyVersion{latest.Mod.Main, latest.Tombstone}, len(olds)+1)
+	})
 }
