@@ -15,10 +15,13 @@ import (
 // phrase that follows the row's name, such as "gets 55 % of the writes". The note is empty if nothing is unusual.
 
 const (
-	// Shares are meaningless in an idle cluster, which is one that serves fewer than busyRequests per
-	// second and uses less than 1% of a CPU.
+	// Shares are meaningless in an idle cluster, which is one that serves fewer than busyRequests per second.
 	busyRequests = 10
-	busyCPUUs    = 10_000
+	// A client's share is worth a note only if the client sends busyClientRequests per second or uses 1% of a CPU.
+	// Otherwise the note would point at whoever is watching a quiet cluster: an open console sends a few dozen
+	// requests per second.
+	busyClientRequests = 100
+	busyClientCPUUs    = 10_000
 	// many is the number of single-key watchers or leases above which we add a note.
 	many = 1000
 	// largeMemoryPercent is low because it refers to all members together, and a client may use only one of them.
@@ -28,7 +31,7 @@ const (
 // ClientNote returns the note for a row of a.Clients.
 func ClientNote(a *keelsonv1.TopResponse, w *keelsonv1.Work) string {
 	var work, memory, watchers string
-	busy := frequent(a, a.Total.Requests, busyRequests) || frequent(a, a.Total.CpuUs, busyCPUUs)
+	busy := frequent(a, w.Requests, busyClientRequests) || frequent(a, w.CpuUs, busyClientCPUUs)
 	if n := Share(w.CpuUs, a.Total.CpuUs); n > 50 && busy && len(a.Clients) > 1 && w.Name != traffic.Others {
 		work = fmt.Sprintf("causes %d %% of the load", n)
 	}

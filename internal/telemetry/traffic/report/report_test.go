@@ -66,10 +66,11 @@ func TestNotes(t *testing.T) {
 		return join(Notes(&topResponse{Seconds: 60, Total: total, SingleKeyLeases: single})...)
 	}
 	for i, c := range [][2]string{
-		{ClientNote(busy, &work{CpuUs: 50, KeyWatchers: 1000, Watchers: 5000}), ""},
-		{ClientNote(busy, &work{CpuUs: 51}), "causes 51 % of the load"},
+		{ClientNote(busy, &work{Requests: 6000, CpuUs: 50, KeyWatchers: 1000, Watchers: 5000}), ""},
+		{ClientNote(busy, &work{Requests: 6000, CpuUs: 51}), "causes 51 % of the load"},
+		{ClientNote(busy, &work{Requests: 21 * 60, CpuUs: 51}), ""}, // an open console
 		{ClientNote(idle, &work{CpuUs: 51}), ""},
-		{ClientNote(busy, &work{CpuUs: 51, Name: traffic.Others}), ""},
+		{ClientNote(busy, &work{Requests: 6000, CpuUs: 51, Name: traffic.Others}), ""},
 		{ClientNote(idle, &work{KeyWatchers: 1001}), "watches 1,001 single keys"},
 		{ClientNote(idle, &work{LargeLists: 2, LargeListKeys: 105_200}), "lists 52,600 keys every 30 s"},
 		{ClientNote(&topResponse{Total: &work{}, MemoryBudgetBytes: 100}, &work{MemoryBytes: 9}), ""},
