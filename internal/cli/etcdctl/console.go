@@ -81,6 +81,8 @@ func (c *ctl) serveConsole(cmd *cobra.Command, port uint16, write bool) error {
 		return err
 	}
 	defer cluster.Close()
+	stopScraping := cluster.ScrapeEtcd(c.client.TLS, c.Clock)
+	defer stopScraping()
 	listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		return fmt.Errorf("%w: choose another --port", err)

@@ -13,5 +13,6 @@
 //
 // A Console allows 256 sessions, and returns at most 200 tree rows per response. Inside a member, each
 // request reserves memory in the account of its connection (memory.go), and waits if there is none. All
-// goroutines end with the request that started them.
+// goroutines end with the request that started them, except for the one with which a Remote reads the
+// metrics of etcd members (scraper.go).
 package console

@@ -10,6 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -99,9 +101,13 @@ func askOperations[T proto.Message](
 		ctx,
 		x,
 		list.Members,
-		func(ctx context.Context, _ *pb.Member, conn grpc.ClientConnInterface) (zero T, _ error) {
+		func(ctx context.Context, member *pb.Member, conn grpc.ClientConnInterface) (zero T, _ error) {
 			a := response.New().Interface()
-			if err := conn.Invoke(ctx, operationsPath+method, request, a); err != nil {
+			err := conn.Invoke(ctx, operationsPath+method, request, a)
+			if status.Code(err) == codes.Unimplemented {
+				err = scrapedSeries(x.Cluster, member, request, a, err)
+			}
+			if err != nil {
 				return zero, err
 			}
 			return a.(T), nil

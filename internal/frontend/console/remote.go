@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"crypto/tls"
 	"maps"
 	"math"
 	"slices"
@@ -12,6 +13,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base/clock"
 )
 
 // Remote is a Cluster that reaches the members at their client URLs, with a client's credentials. It
@@ -23,6 +27,8 @@ type Remote struct {
 	// given maps member IDs to the endpoints that the client was configured with. These may be tunnels,
 	// so they take precedence over advertised URLs.
 	given map[uint64]string
+
+	scraper *scraper // nil unless ScrapeEtcd was called
 
 	mu      sync.Mutex
 	current string
@@ -61,6 +67,31 @@ func (r *Remote) Close() {
 	for _, conn := range r.conns {
 		_ = conn.Close() // fails only if the connection is already closed
 	}
+}
+
+// ScrapeEtcd makes the Remote record the time series of etcd members, from the /metrics at their client endpoints.
+// tlsConfig is the client's, and may be nil. ScrapeEtcd must be called before the Remote is used. The returned
+// function ends the recording.
+func (r *Remote) ScrapeEtcd(tlsConfig *tls.Config, c clock.Clock) (stop func()) {
+	r.scraper = &scraper{tls: tlsConfig, clock: c, members: map[string]*scraped{}}
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { r.scraper.run(ctx) })
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// scrapedSeries responds in place of a member that does not implement a method, if the method is Series and the
+// cluster records the member's series. Otherwise it returns the member's error, unimplemented.
+func scrapedSeries(c Cluster, m *pb.Member, request, response any, unimplemented error) error {
+	r, isRemote := c.(*Remote)
+	q, isSeries := request.(*keelsonv1.SeriesRequest)
+	if !isRemote || !isSeries || r.scraper == nil {
+		return unimplemented
+	}
+	return r.scraper.series(r.endpointOf(m), q, response.(*keelsonv1.SeriesResponse))
 }
 
 // Size returns the number of members when they were last listed.
@@ -107,6 +138,9 @@ func (r *Remote) use(endpoint string, members []*pb.Member) {
 	r.current, r.others = endpoint, nil
 	for _, m := range members {
 		r.others = append(r.others, r.endpointOf(m))
+	}
+	if r.scraper != nil {
+		r.scraper.keepOnly(r.others)
 	}
 	maps.DeleteFunc(r.conns, func(endpoint string, conn *grpc.ClientConn) bool {
 		return endpoint != r.current && !slices.Contains(r.others, endpoint) && conn.Close() == nil
