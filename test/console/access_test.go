@@ -127,6 +127,13 @@ func TestRights(t *testing.T) {
 			{`{"from":"t"}`, 200, `"rows":[]`},
 			denied(`{"prefix":"v"}`),
 		},
+		"search": {
+			{`{"text":"o"}`, 200, `"rows":[{"path":"motd"},{"path":"shop/color"}]`},
+			{`{"text":"ault"}`, 200, `"rows":[],"next":""`},
+			denied(`{"prefix":"v"}`),
+		},
+		"deleted":     {denied(`{"key":"vault/key","revision":8}`)},
+		"restore":     {denied(`{"key":"motd","revision":8}`)},
 		"key":         {{`{"key":"motd"}`, 200, "motd"}, denied(`{"key":"vault/key"}`)},
 		"history":     {{`{"key":"motd"}`, 200, "Created"}, denied(`{"key":"vault/key"}`), denied(`{"key":"vault/none"}`)},
 		"watch":       {denied(`{"prefix":"v"}`)},

@@ -78,7 +78,20 @@ func TestKubernetes(t *testing.T) {
 	b.press("[")
 	b.shows("+ readyReplicas: 4")
 	m.ctl("del " + shop)
-	b.shows("checkout was deleted")
+	b.shows("checkout was deleted", "You can undo this deletion", "etcdctl undo "+shop+" --rev")
+	b.lacks("Restore")
+	b.look("history-deleted")
+
+	b.visit("space", "Break down")
+	b.click("configmaps")
+	b.shows("5,447 keys start with /registry/configmaps/")
+	b.visit("space?by=namespace", "Namespace ")
+	b.click("kube-system")
+	b.shows("keys in the namespace kube-system", "configmaps")
+	b.look("namespace")
+	b.visit("keys?search=configmaps", "At least 200 keys contain", "The search stopped early")
+	b.click("Continue")
+	b.until(`document.querySelectorAll('.found').length === 400`)
 
 	m.put("locks/scheduler", "m1", clientv3.WithLease(must(m.Grant(t.Context(), 3600))(t).ID))
 	m.ctl("backup now --wait")
@@ -163,6 +176,43 @@ func TestHostileText(t *testing.T) {
 	harmless("long-key")
 }
 
+// TestRestore finds a deleted key by a part of its name, and restores it.
+func TestRestore(t *testing.T) {
+	m := startCluster(t, plan{})[0]
+	const key, value = "shop/web/checkout", "\x00binary\xff"
+	kept, revoked := must(m.Grant(t.Context(), 3600))(t).ID, must(m.Grant(t.Context(), 3600))(t).ID
+	m.put("shop/web/checkout-db", "v")
+	m.put(key, value, clientv3.WithLease(revoked))
+	must(m.Revoke(t.Context(), revoked))(t)
+	b := openTab(t, m.ctlConsole("--write"))
+	b.visit("keys?search=heckou", "2 keys contain “heckou”, including 1 deleted key")
+	b.look("search")
+	b.click("checkout")
+	b.shows("This key was deleted", "etcdctl undo "+key+" --rev 3")
+	b.look("deleted-key")
+	b.click("Restore")
+	b.shows("Its lease has expired")
+	b.look("restore")
+	b.click("Restore")
+	b.shows("Restored at revision 5")
+	expect := func(value string, lease clientv3.LeaseID) {
+		t.Helper()
+		kvs := must(m.Get(t.Context(), key))(t).Kvs
+		if len(kvs) != 1 || string(kvs[0].Value) != value || kvs[0].Lease != int64(lease) {
+			t.Errorf("the key is %v, want the value %q with lease %d", kvs, value, lease)
+		}
+	}
+	expect(value, 0)
+
+	v := newVisitor(t, m.ctlConsole("--write"))
+	m.put(key, "newer", clientv3.WithLease(kept))
+	v.expect("restore", `{"key":"`+key+`","revision":4,"without_lease":true}`, 409)
+	expect("newer", kept)
+	m.ctl("del " + key)
+	v.expect("restore", `{"key":"`+key+`","revision":7}`, 200)
+	expect("newer", kept)
+}
+
 func TestChanges(t *testing.T) {
 	m := startCluster(t, plan{settings: settings{"quota-backend-bytes": 4 << 20}})[0]
 	for i := range 14 {
@@ -181,7 +231,9 @@ func TestChanges(t *testing.T) {
 	b.lacks("<dialog")
 	b.shows("color: red")
 
-	b.visit("keys?search=shop/", "14 keys start with shop/", "Choose a key")
+	b.visit("keys?search=shop/", "14 keys contain")
+	b.click("14 keys start with it")
+	b.shows("14 keys start with shop/", "Choose a key")
 	b.click("Delete")
 	b.shows("Delete 14 keys?", "etcdctl del shop/ --prefix", "and 9 more")
 	b.until(`document.querySelector('.danger').disabled && document.activeElement.matches('dialog input')`)
@@ -309,7 +361,7 @@ func TestEtcd(t *testing.T) {
 	m := startCluster(t, plan{program: program})[0]
 	m.put("locks/scheduler", "m1", clientv3.WithLease(must(m.Grant(t.Context(), 3600))(t).ID))
 	b := openTab(t, m.ctlConsole())
-	b.shows("Healthy", "Requires Keelson. This cluster runs etcd 3.")
+	b.shows("Healthy", "Requests per second", "Keys 1 ")
 	b.look("etcd-cluster")
 	b.visit("watch", "Watching all keys")
 	rollOut(m)
@@ -320,8 +372,14 @@ func TestEtcd(t *testing.T) {
 	b.visit("leases", "locks/scheduler")
 	b.visit("users", "Authentication is off")
 	b.visit("alarms", "No alarms")
-	for _, page := range []string{"space", "limits", "backups", "disks"} {
-		b.visit(page, "Requires Keelson")
+	b.visit("keys?search=sched", "1 key contains", "etcd cannot list deleted keys")
+	for page, texts := range map[string][]string{
+		"space":   {"is unused", "example.com/shops 1", "locks/ 1", "Cluster page"},
+		"limits":  {"--max-request-bytes"},
+		"backups": {"etcdctl snapshot save"},
+		"disks":   {"etcd does not"},
+	} {
+		b.visit(page, texts...)
+		b.look("etcd-" + page)
 	}
-	b.look("etcd-disks")
 }

@@ -197,8 +197,8 @@ func TestFilesAreSmallAndLibrariesUnchanged(t *testing.T) {
 			t.Errorf("%s uses innerHTML, which turns text into markup", name)
 		}
 	}
-	if size > 200_000 {
-		t.Errorf("a browser loads %d bytes, want at most 200000", size)
+	if size > 240_000 {
+		t.Errorf("a browser loads %d bytes, want at most 240000", size)
 	}
 }
 

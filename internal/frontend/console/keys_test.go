@@ -14,6 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"keelson/internal/base"
 )
@@ -27,7 +29,11 @@ type sortedKeys struct {
 }
 
 func (c *sortedKeys) Invoke(_ context.Context, _ string, request, response any, _ ...grpc.CallOption) error {
-	q, a := request.(*pb.RangeRequest), response.(*pb.RangeResponse)
+	q, isRange := request.(*pb.RangeRequest)
+	if !isRange {
+		return status.Error(codes.Unimplemented, "unknown service")
+	}
+	a := response.(*pb.RangeResponse)
 	if len(q.Key)+len(q.RangeEnd) > 2<<20 { // the default limit of a member
 		return rpctypes.ErrGRPCRequestTooLarge
 	}

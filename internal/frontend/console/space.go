@@ -4,9 +4,17 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strconv"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base/safetext"
 	"keelson/internal/telemetry/traffic/report"
+	"keelson/internal/telemetry/usage"
 	usagereport "keelson/internal/telemetry/usage/report"
 )
 
@@ -21,11 +29,22 @@ type usageRequest struct {
 type usageResponse struct {
 	*keelsonv1.UsageResponse
 	Groups []usageRow `json:"groups"`
+	// CountsOnly reports that the groups have no sizes, because the member runs etcd.
+	CountsOnly bool `json:"counts_only,omitempty"`
 }
 
 type usageRow struct {
 	*keelsonv1.UsageGroup
 	Hint string `json:"hint,omitempty"`
+	// Target is where the Keys page shows the row's keys.
+	Target keysAddress `json:"target"`
+}
+
+// keysAddress holds parameters of the Keys page. At most one is set, and the zero value selects all keys.
+type keysAddress struct {
+	Key       Key `json:"key,omitempty"`
+	Prefix    Key `json:"prefix,omitempty"`
+	Namespace Key `json:"namespace,omitempty"`
 }
 
 // spaceUsage returns the data of `etcdctl du`.
@@ -35,13 +54,88 @@ func spaceUsage(ctx context.Context, x *call, q usageRequest) (any, error) {
 		r.LargestKeys = listedRows
 	}
 	res, err := x.operations().Usage(ctx, r)
+	if status.Code(err) == codes.Unimplemented {
+		return x.countGroups(ctx, q.Prefix)
+	}
 	if err != nil {
 		return nil, err
 	}
-	a := usageResponse{res, []usageRow{}}
+	a := usageResponse{UsageResponse: res, Groups: []usageRow{}}
 	for _, g := range res.Groups {
-		a.Groups = append(a.Groups, usageRow{g, usagereport.Note(res, g)})
+		target := q.targetOf(g)
+		if g.Kind && g.Keys == 1 {
+			// A key such as /registry/health is reported as a kind, although it has no objects below it.
+			below := prefixSpan(target.Prefix)
+			n, err := x.count(ctx, []span{below}, below)
+			if err == nil && n == 0 {
+				target = keysAddress{Key: Key(strings.TrimSuffix(string(target.Prefix), "/"))}
+			}
+		}
+		a.Groups = append(a.Groups, usageRow{g, usagereport.Note(res, g), target})
 	}
+	return a, nil
+}
+
+// targetOf returns where the keys of a group are. A group that no address describes, such as "(others)", leads to
+// all the keys that were counted.
+func (q usageRequest) targetOf(g *keelsonv1.UsageGroup) keysAddress {
+	// Names are formatted by safetext.Key. If a name was truncated, only a prefix of its keys is known.
+	name, truncated := strings.CutSuffix(g.Name, "...")
+	if unquoted, err := strconv.Unquote(name); err == nil && name[0] == '"' {
+		name = unquoted
+	}
+	switch {
+	case g.Name == usage.Others && q.By != "key", q.By == "namespace" && (g.Name == usage.NoNamespace || truncated):
+		return keysAddress{Prefix: q.Prefix}
+	case q.By == "namespace":
+		return keysAddress{Namespace: Key(name)}
+	case g.Kind && truncated:
+		return keysAddress{Prefix: Key(kubernetesPrefix + name)}
+	case g.Kind:
+		return keysAddress{Prefix: Key(kubernetesPrefix + usage.KindPath(name) + "/")}
+	case truncated, q.By != "key" && strings.HasSuffix(name, "/"):
+		return keysAddress{Prefix: Key(name)}
+	}
+	return keysAddress{Key: Key(name)}
+}
+
+// countGroups is spaceUsage for etcd, which reports only the size of its whole database. It counts the keys of each
+// group instead. Groups beyond the limits of one tree level are combined into "(others)".
+func (x *call) countGroups(ctx context.Context, prefix Key) (any, error) {
+	level, err := x.treeLevel(ctx, treeRequest{Prefix: prefix, Kinds: true})
+	if err != nil {
+		return nil, err
+	}
+	rows, uncounted := level.Rows, level.More
+	at := slices.IndexFunc(rows, func(r treeRow) bool { return r.Path == kubernetesPrefix })
+	if at >= 0 && prefix != kubernetesPrefix {
+		kinds, err := x.treeLevel(ctx, treeRequest{Prefix: kubernetesPrefix, Kinds: true})
+		if err != nil {
+			return nil, err
+		}
+		rows, uncounted = slices.Replace(rows, at, at+1, kinds.Rows...), uncounted+kinds.More
+	}
+	res := &keelsonv1.UsageResponse{Total: &keelsonv1.UsageGroup{Keys: level.Keys}, UnixMs: x.now().UnixMilli()}
+	a := usageResponse{UsageResponse: res, Groups: []usageRow{}, CountsOnly: true}
+	for _, r := range rows {
+		g := &keelsonv1.UsageGroup{Name: safetext.Key([]byte(cmp.Or(r.Kind, r.Path))), Kind: r.Kind != "", Keys: r.Keys}
+		target := keysAddress{Prefix: r.Path}
+		if !r.Group {
+			g.Keys, target = 1, keysAddress{Key: r.Path}
+		}
+		a.Groups = append(a.Groups, usageRow{UsageGroup: g, Target: target})
+	}
+	slices.SortStableFunc(a.Groups, func(a, b usageRow) int { return cmp.Compare(b.Keys, a.Keys) })
+	if uncounted > 0 {
+		others := &keelsonv1.UsageGroup{Name: usage.Others, Keys: uncounted}
+		a.Groups = append(a.Groups, usageRow{UsageGroup: others, Target: keysAddress{Prefix: prefix}})
+	}
+	// etcd shows its status only to root. Other users get the counts without the sizes.
+	s, err := pb.NewMaintenanceClient(x.Cluster).Status(ctx, &pb.StatusRequest{})
+	if err != nil && !isDenied(err) {
+		return nil, err
+	}
+	res.DbSize, res.DbSizeInUse, res.DbSizeQuota = s.GetDbSize(), s.GetDbSizeInUse(), max(s.GetDbSizeQuota(), 0)
 	return a, nil
 }
 

@@ -46,6 +46,9 @@ type treeRequest struct {
 	Prefix Key
 	From   Key  // the Next field of the previous response
 	Kinds  bool // group by Kubernetes resource kind
+	// Namespace, together with Kinds, narrows each kind to one namespace. Keys and More in the response still count
+	// all namespaces.
+	Namespace Key
 }
 
 type treeResponse struct {
@@ -82,7 +85,9 @@ func (q *treeRequest) rowOf(key []byte) treeRow {
 
 // tree returns one level of the key tree under a prefix. For each group it reads the first keys, counts
 // the group and then skips past it, so its running time does not depend on the number of keys.
-func tree(ctx context.Context, x *call, q treeRequest) (any, error) {
+func tree(ctx context.Context, x *call, q treeRequest) (any, error) { return x.treeLevel(ctx, q) }
+
+func (x *call) treeLevel(ctx context.Context, q treeRequest) (*treeResponse, error) {
 	whole := prefixSpan(q.Prefix)
 	parts, err := x.readableParts(ctx, whole)
 	if err != nil {
@@ -106,11 +111,16 @@ func tree(ctx context.Context, x *call, q treeRequest) (any, error) {
 		row := q.rowOf(key)
 		next = string(key) + "\x00"
 		if row.Group {
-			group := prefixSpan(row.Path)
-			if row.Keys, err = x.count(ctx, parts, group); err != nil {
+			next = prefixSpan(row.Path).to
+			if q.Namespace != "" {
+				row.Path += q.Namespace + "/"
+			}
+			if row.Keys, err = x.count(ctx, parts, prefixSpan(row.Path)); err != nil {
 				return nil, err
 			}
-			next = group.to
+		}
+		if q.Namespace != "" && row.Keys == 0 {
+			continue
 		}
 		a.Rows, bytes = append(a.Rows, row), bytes+len(row.Path)
 	}

@@ -7,8 +7,8 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// noNamespace is the group of keys without a namespace.
-const noNamespace = "(no namespace)"
+// NoNamespace is the group of keys without a namespace.
+const NoNamespace = "(no namespace)"
 
 // slash separates the parts of Kubernetes keys.
 var slash = []byte("/")
@@ -53,13 +53,13 @@ func (g *Grouping) group(key []byte) (start, name []byte, kind bool) {
 	switch {
 	case g.byNamespace:
 		if !kubernetes {
-			return nil, []byte(noNamespace), false
+			return nil, []byte(NoNamespace), false
 		}
 		at, _ := resource(key, len(g.kubernetes))
 		if end := partEnd(key, at, slash); end > at && end < len(key) {
 			return key[:end], key[at : end-1], false
 		}
-		return nil, []byte(noNamespace), false
+		return nil, []byte(NoNamespace), false
 	case g.byKind && kubernetes && len(key) > len(g.kubernetes):
 		at, name := resource(key, len(g.kubernetes))
 		if at == len(key) {
@@ -113,4 +113,18 @@ func resource(key []byte, from int) (end int, name []byte) {
 		return second, []byte("endpoints")
 	}
 	return second, bytes.TrimSuffix(key[from:second], []byte("/"))
+}
+
+// KindPath returns where Kubernetes stores a kind, relative to its prefix and without a trailing slash. It is the
+// inverse of the naming in a UsageGroup.
+func KindPath(kind string) string {
+	switch kind {
+	case "nodes":
+		return "minions"
+	case "services":
+		return "services/specs"
+	case "endpoints":
+		return "services/endpoints"
+	}
+	return kind
 }

@@ -16,8 +16,8 @@ const (
 	// maxCounted is the maximum number of groups kept while counting, which take about 20 MB. It is much
 	// higher than maxReported because the keys of a namespace are not adjacent.
 	maxCounted = 1 << 16
-	// others is the name of the group that combines the smallest groups.
-	others = "(others)"
+	// Others is the name of the group that combines the smallest groups.
+	Others = "(others)"
 )
 
 // Sizes describes all versions of one key. Sizes are the lengths of the stored records in bytes.
@@ -94,7 +94,7 @@ func (t *Tally) fold(all []*keelsonv1.UsageGroup, n int) []*keelsonv1.UsageGroup
 		return all
 	}
 	if t.others == nil {
-		t.others = &keelsonv1.UsageGroup{Name: others}
+		t.others = &keelsonv1.UsageGroup{Name: Others}
 	}
 	for _, g := range all[n:] {
 		t.others.Keys += g.Keys

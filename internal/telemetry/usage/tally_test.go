@@ -101,7 +101,7 @@ func TestBounds(t *testing.T) {
 	if sum != want || a.Total.LiveBytes != want || keys != n || a.Total.Keys != n || a.Total.Versions != 2*n {
 		t.Errorf("%d bytes of %d, %d keys, total %v", sum, want, keys, a.Total)
 	}
-	if len(a.Groups) != maxReported+1 || a.Groups[maxReported].Name != others || a.Groups[10].LiveBytes != 1005 ||
+	if len(a.Groups) != maxReported+1 || a.Groups[maxReported].Name != Others || a.Groups[10].LiveBytes != 1005 ||
 		a.Groups[11].LiveBytes != 10 {
 		t.Errorf("got %d groups with [10] = %v and [11] = %v; want %d (others last), 1005 and 10 live bytes",
 			len(a.Groups), a.Groups[10], a.Groups[11], maxReported+1)

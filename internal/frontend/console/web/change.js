@@ -63,6 +63,26 @@ export function Put({ path = '', revision = 0, lease, close }) {
     ${revision > 0 && changed > 0 && html`<${Difference} lines=${lines} />`}<//>`
 }
 
+// Undo offers to restore a key that was deleted at a revision.
+export const Undo = ({ path, revision }) => html`<div class="undo"><p><b>You can undo this deletion</b> <span class="t2">until the next compaction.</span></p>
+  <div class="row"><${Command} text=${undoDeletion(path, revision)} /><${Opens} dialog=${Restore} label="Restore…" path=${path} revision=${revision} /></div></div>`
+
+const undoDeletion = (path, revision) => etcdctl('undo', [path], `--rev ${revision - 1}`)
+
+// Restore puts back the value that a deletion removed, unless the key has been created again.
+function Restore({ path, revision, close }) {
+  const [{ old, error }, setPreview] = useState({}), deletion = { key: path, revision }
+  useEffect(() => { ask('deleted', deletion).then(old => setPreview({ old }), error => setPreview({ error })) }, [])
+  return html`<${Change} title=${html`Restore <${Key} text=${lastPart(path)} max="40" />?`} verb="Restore" close=${close} ready=${Boolean(old)} path="restore"
+    request=${{ ...deletion, without_lease: old?.lease_expired }} command=${undoDeletion(path, revision)} done=${answer => undo('Restored', answer, path, '')}>
+    <p><code><${Key} text=${path} /></code> gets back the value that it had at revision ${number(revision - 1)}. Nothing is written if the key has been created again.</p>
+    ${old?.lease_expired ? html`<${Notice} level="warn" title="Its lease has expired.">The key will be restored without a lease, so it will never expire.<//>`
+      : old?.lease && html`<p>It will be attached to its lease <code>${old.lease}</code> again.</p>`}
+    ${old?.terminating && html`<${Notice} level="warn" title="This version was already marked for deletion.">Kubernetes will probably delete it again. Run the command with an earlier revision from the key's history instead.<//>`}
+    ${path.startsWith('/registry/') && html`<p>This is a Kubernetes object. Restoring it bypasses admission control, its owner may no longer exist, and if it is encrypted, the API server needs the key that it used at the time.</p>`}
+    <${Failure} error=${error} /><//>`
+}
+
 const said = title => () => html`<${Notice} level="ok" title=${title} />`
 
 export const Compact = ({ revision, close }) => html`<${Change} title="Remove all versions before revision ${number(revision)}?" verb="Compact" leave="Keep them" danger

@@ -26,9 +26,9 @@ export function Key({ text = '', max = 90 }) {
   return html`<bdi dir="ltr" title=${text.slice(0, 2000)}>${shown.split(/((?:\\x[0-9a-f]{2})+)/).map((part, i) => i % 2 ? html`<span class="t3">${part}</span>` : part)}</bdi>`
 }
 
-// KeyLink opens a key of a list. If the server truncated the key, the link searches for it instead.
+// KeyLink opens a key of a list. If the server truncated the key, the link lists the keys that start with it.
 export const KeyLink = ({ of, page = 'keys' }) =>
-  html`<a class="code quiet" href=${of.cut ? link('keys', { search: of.key }) : link(page, { key: of.key })}><${Key} text=${of.key} /></a>`
+  html`<a class="code quiet" href=${of.cut ? link('keys', { prefix: of.key }) : link(page, { key: of.key })}><${Key} text=${of.key} /></a>`
 
 export const Time = ({ at }) => at ? html`<time title=${utc(at)}>${moment(at)}</time>` : NONE
 
@@ -65,8 +65,8 @@ export const Command = ({ text, children }) => text ? html`<div class="command">
 export const Switch = ({ name, value = '', options, look = 'switch' }) => html`<span class=${look}>
   ${options.map(([v, label]) => html`<a href=${here({ [name]: v })} aria-current=${v === value ? 'true' : null}>${label}</a>`)}</span>`
 
-// Search keeps a prefix in a parameter of the address.
-export function Search({ name, value = '' }) {
+// Search keeps a text in a parameter of the address.
+export function Search({ name, value = '', label = 'Key starts with' }) {
   const field = useRef(), timer = useRef()
   useLayoutEffect(() => { if (!timer.current) field.current.value = value }, [value])
   useLayoutEffect(() => () => clearTimeout(timer.current), [])
@@ -77,7 +77,7 @@ export function Search({ name, value = '' }) {
       location.replace(here({ [name]: field.current.value }))
     }, 250)
   }
-  return html`<div class="search"><input ref=${field} placeholder="Key starts with…" aria-label="Key starts with" autocomplete="off"
+  return html`<div class="search"><input ref=${field} placeholder="${label}…" aria-label=${label} autocomplete="off"
     onInput=${typed} onKeyDown=${e => ['Escape', 'Enter'].includes(e.key) && e.target.blur()} /><kbd>/</kbd></div>`
 }
 
@@ -109,14 +109,15 @@ export const Notice = ({ level, title, command, details, children }) => html`<di
   ${level && html`<${Status} level=${level} />`}<div><b>${title}</b><p>${children}</p><${Command} text=${command} />
   ${details && html`<details><summary>Details</summary><code>${details}</code></details>`}</div></div>`
 
-// Failure is shown in place of content that failed to load. lacks completes "etcd does not …".
-export function Failure({ error, lacks = 'support this' }) {
+// Failure is shown in place of content that failed to load. If the cluster runs etcd, lacks completes
+// "etcd does not …", and the children and command say what etcd offers instead.
+export function Failure({ error, lacks = 'support this', command, children }) {
   const { session, overview } = useApp()
   const retry = html`<button class="link" type="button" onClick=${refresh}>Try again</button>`
   if (!error) return null
   const statusCommand = overview.data ? etcdctl('endpoint status -w table --endpoints', [overview.data.members.map(m => m.url).join()]) : 'etcdctl endpoint status'
   switch (error.kind) {
-    case 'needs-keelson': return html`<${Notice} title="Requires Keelson.">This cluster runs etcd ${overview.data?.members.find(m => !m.keelson)?.version}, which does not ${lacks}.<//>`
+    case 'needs-keelson': return html`<${Notice} title="etcd does not ${lacks}." command=${command}>${children}<//>`
     case 'off': return html`<${Notice} title="Not available.">The member reports: ${error.message}.<//>`
     case 'stopped': return html`<${Notice} title="Stopped.">${retry}<//>`
     case 'changed': return html`<${Notice} level="warn" title="Nothing was changed.">${error.message} Close this dialog and review the current state.<//>`

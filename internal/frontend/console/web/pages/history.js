@@ -3,6 +3,7 @@ import { CopyCommand, Failure, Header, Key, Notice, Switch, Time, html, useMemo,
 import { go, here, link, useApp, useData, useKeys } from '../data.js'
 import { duration, etcdctl, lastPart, number, plural } from '../format.js'
 import { Difference, compare } from '../code.js'
+import { Undo } from '../change.js'
 import { Hidden } from './keys.js'
 
 export default { title: 'History', parent: 'keys', View: ({ params }) => html`<${View} key=${params.key} params=${params} />` }
@@ -34,7 +35,8 @@ function View({ params }) {
   return html`
     <${Header} name=${html`<a href=${link('keys', { key })}>Keys</a> · <${Key} text=${key} />`}
       sentence=${data && html`<${Key} text=${lastPart(key)} max="50" /> ${summary(data, overview.data?.now ?? Date.now())}`}>
-      ${listed.length > 1 && 'Select a version to see what changed, or click its box to compare it with another version.'}<//>
+      ${listed.length > 1 && 'Select a version to see what changed, or click its box to compare it with another version.'}
+      ${listed[0]?.deleted && html`<${Undo} path=${key} revision=${listed[0].revision} />`}<//>
     <${Failure} error=${newest.error ?? error} />
     ${data && !b && html`<${Notice} title="The cluster has no record of this key.">It never existed, or it was deleted. Keelson shows the history of a deleted key until the next compaction; etcd does not show it at all.<//>`}
     ${data && b && html`<div class="panes stacked"><div class="versions"><p class="t2">${plural(listed.length, 'version')}</p>

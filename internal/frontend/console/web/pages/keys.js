@@ -3,36 +3,70 @@ import { CopyCommand, Facts, Failure, Header, Key, Notice, Search, Switch, Time,
 import { go, here, link, refresh, useApp, useData, useKeys } from '../data.js'
 import { bytes, etcdctl, lastPart, number, plural } from '../format.js'
 import { Code } from '../code.js'
-import { Delete, Opens, Put } from '../change.js'
+import { Delete, Opens, Put, Undo } from '../change.js'
 
 export default { title: 'Keys', place: 20, hotkey: 'k', View, badge: ({ count }) => count.data && number(count.data.keys) }
 
 const REGISTRY = '/registry/'
 
+// The list shows search results if search or deleted is set, and a tree otherwise. prefix narrows both, and
+// namespace narrows the tree.
 function View({ params }) {
-  const { count: { data: count, error }, session } = useApp(), { key = '', search = '' } = params
-  const kinds = count?.kubernetes > 0 && !search && (params.view ? params.view === 'kinds' : !key || key.startsWith(REGISTRY))
-  const top = useData((count || error) && 'tree', { prefix: kinds ? REGISTRY : search, kinds }), { data, asked } = top
+  const { count: { data: count, error }, session } = useApp(), { key = '', search = '', prefix = '' } = params, deleted = Boolean(params.deleted)
+  const searching = Boolean(search) || deleted, namespace = searching || prefix ? '' : params.namespace, narrowed = searching || prefix || namespace
+  const kinds = Boolean(namespace) || count?.kubernetes > 0 && !narrowed && (params.view ? params.view === 'kinds' : !key || key.startsWith(REGISTRY))
+  const top = useData(!searching && (count || error) && 'tree', { prefix: kinds ? REGISTRY : prefix, kinds, namespace }), { data, asked } = top
+  const found = useData(searching && 'search', { text: search, prefix, deleted })
   const [group, setGroup] = useState()
-  useLayoutEffect(() => setGroup(), [search, kinds])
+  useLayoutEffect(() => setGroup(), [search, prefix, namespace, deleted, kinds])
   useKeys({ Escape: () => go(here({ key: '' })) })
   const groups = data?.rows.filter(r => r.group) ?? [], largest = !data?.more && groups.length > 1 && groups.reduce((a, b) => b.keys > a.keys ? b : a)
-  const sentence = !data ? top.error && 'The keys cannot be listed.'
+  const sentence = searching ? found.data ? searchSummary(found) : found.error && 'The search failed.'
+    : !data ? top.error && 'The keys cannot be listed.'
+    : asked.namespace ? html`${data.more ? 'At least ' : ''}${plural(groups.reduce((n, g) => n + g.keys, 0), 'key')} in the namespace <${Key} text=${asked.namespace} max="50" />.`
     : asked.kinds ? `${plural(data.keys, 'key')} of ${data.more ? 'more than ' : ''}${plural(groups.length, 'kind')}.`
     : asked.prefix ? html`${plural(data.keys, 'key starts', 'keys start')} with <${Key} text=${asked.prefix} max="50" />`
     : `${plural(data.keys, 'key')}${count?.restricted ? ` that ${session.user} may read` : ''}.`
   return html`
-    <${Header} name="Keys" sentence=${sentence} tools=${html`<${Opens} dialog=${Put} label="New key" path=${group?.path ?? search} />
-      ${count?.kubernetes > 0 && !search && html`<${Switch} name="view" value=${kinds ? 'kinds' : 'all'} options=${[['kinds', 'Kubernetes'], ['all', 'All keys']]} />`}`}>
+    <${Header} name=${narrowed ? html`<a href=${link('keys')}>All keys</a>${prefix && html` · <${Key} text=${prefix} />`}` : 'Keys'} sentence=${sentence}
+      tools=${html`<${Opens} dialog=${Put} label="New key" path=${group?.path ?? prefix} />
+      ${count?.kubernetes > 0 && !narrowed && html`<${Switch} name="view" value=${kinds ? 'kinds' : 'all'} options=${[['kinds', 'Kubernetes'], ['all', 'All keys']]} />`}`}>
       ${largest && html`The largest ${asked.kinds ? 'kind' : 'group'} is <${Key} text=${largest.kind ?? largest.path} max="50" /> with ${plural(largest.keys, 'key')}. `}
-      Values are read only when you open them. <button class="link" onClick=${refresh}>Refresh</button><//>
+      ${found.data?.starting > 0 && html`<a href=${link('keys', { prefix: found.asked.text })}>${plural(found.data.starting, 'key starts', 'keys start')} with it</a>. `}
+      ${found.data?.live_only ? 'etcd cannot list deleted keys. ' : searching ? 'Deleted keys are listed until the next compaction. ' : 'Values are read only when you open them. '}
+      <button class="link" onClick=${refresh}>Refresh</button> · <a href=${here({ deleted: !deleted && '1', namespace: '', key: '' })}>${deleted ? 'Show existing keys' : 'Show deleted keys'}</a><//>
     <div class="panes ${key ? 'at-object' : 'at-list'}">
-      <div class="tree"><${Search} name="search" value=${search} />
-        <${Rows} key=${asked?.prefix} level=${top} depth=${0} chosen=${key} onGroup=${setGroup} />
-        ${data?.keys === 0 && (search ? html`<${Notice} title="Nothing found.">The search matches only the beginning of a key${count?.kubernetes > 0 && ', such as /registry/pods/'}.<//>`
+      <div class="tree"><${Search} name="search" value=${search} label="Key contains" />
+        ${searching ? html`<${Found} key=${JSON.stringify(found.asked)} page=${found} chosen=${key} first />`
+        : html`<${Rows} key=${asked?.prefix + asked?.namespace} level=${top} depth=${0} chosen=${key} onGroup=${setGroup} />`}
+        ${data?.rows.length === 0 && (narrowed ? html`<${Notice} title="There are no keys here now.">They may have been <a href=${here({ deleted: '1', ...namespace && { namespace: '', search: `/${namespace}/` } })}>deleted recently</a>.<//>`
           : html`<${Notice} title="No keys yet." command="etcdctl put greeting hello">To create one, run:<//>`)}</div>
-      <div class="object">${key ? html`<${Value} path=${key} format=${params.format} />` : html`<${Group} ...${group ?? { path: search, keys: data?.keys }} />`}</div>
+      <div class="object">${key ? html`<${Value} path=${key} format=${params.format} />`
+        : html`<${Group} ...${group ?? (searching ? { keys: found.data?.rows.length } : { path: prefix, keys: data?.keys })} />`}</div>
     </div>`
+}
+
+function searchSummary({ data: { rows, next, live_only }, asked: { text, deleted } }) {
+  if (deleted && live_only) return 'Deleted keys cannot be listed.'
+  const gone = rows.filter(r => r.deleted).length, what = deleted ? 'deleted key' : 'key'
+  const amount = rows.length ? (next ? 'At least ' : '') + plural(rows.length, what) : `No ${what}s${next ? ' so far' : ''}`
+  if (!text) return amount + '.'
+  return html`${amount} ${rows.length === 1 ? 'contains' : 'contain'} “<${Key} text=${text} max="50" />”${gone > 0 && !deleted && `, including ${plural(gone, 'deleted key')}`}.`
+}
+
+const FoundLater = ({ request, chosen }) => html`<${Found} page=${useData('search', request)} chosen=${chosen} />`
+
+// Found lists one page of search results, and offers to continue if the search stopped early.
+function Found({ page: { data, asked, error }, chosen, first }) {
+  const [more, setMore] = useState(false)
+  if (!data) return html`<${Failure} error=${error} />`
+  const parent = path => path.slice(0, -lastPart(path).length)
+  return html`${data.rows.map(({ path, deleted }) => html`<a key=${path} class="item found" href=${here({ key: path })} aria-current=${path === chosen ? 'true' : null}>
+      <${Key} text=${lastPart(path)} max="40" />${deleted && html`<span class="label">deleted</span>`}<span class="parent t3"><${Key} text=${parent(path)} max="48" /></span></a>`)}
+    ${data.next ? more ? html`<${FoundLater} request=${{ ...asked, from: data.next }} chosen=${chosen} />`
+      : html`<${Notice} title="The search stopped early.">It has not examined the keys from <${Key} text=${data.next} max="48" /> on. <button class="link" onClick=${() => setMore(true)}>Continue</button><//>`
+    : !data.rows.length && html`<${Notice} title=${first ? 'Nothing found.' : 'Nothing more found.'}>${data.live_only && asked.deleted ? html`The <a href=${link('watch')}>Watch page</a> shows deletions as they happen.`
+      : asked.text && 'The search is case-sensitive, and does not look at values.'}<//>`}`
 }
 
 const indent = depth => ({ paddingLeft: 0.5 + 1.125 * Math.min(depth, 8) + 'rem' })
@@ -46,7 +80,7 @@ function Rows({ level: { data, asked, error }, ...props }) {
   const rows = asked.kinds ? data.rows.toSorted((a, b) => name(a) < name(b) ? -1 : 1) : data.rows
   return html`${rows.map(row => html`<${row.group ? GroupRow : KeyRow} key=${row.path} row=${row} name=${name(row)} only=${rows.length === 1} ...${props} />`)}
     ${data.more > 0 && (more ? html`<${Level} request=${{ ...asked, from: data.next }} ...${props} />`
-      : html`<button class="item link" style=${indent(props.depth + 1)} onClick=${() => setMore(true)}>${plural(data.more, 'more key')}</button>`)}`
+      : html`<button class="item link" style=${indent(props.depth + 1)} onClick=${() => setMore(true)}>${asked.namespace ? 'More kinds' : plural(data.more, 'more key')}</button>`)}`
 }
 
 function GroupRow({ row, name, only, depth, chosen, onGroup }) {
@@ -82,6 +116,15 @@ export const Hidden = ({ value, show }) => html`
   ${value.managed_fields > 0 && ['yaml', 'json'].includes(value.format) && html`
     <p class="left-out">managedFields: ${plural(value.managed_fields, 'entry', 'entries')} hidden · <button class="link" onClick=${() => show('managed')}>show</button></p>`}`
 
+// Missing says what happened to a key that does not exist.
+function Missing({ path }) {
+  const { data, asked, error } = useData('history', { key: path, limit: 1 }), [last] = data?.versions ?? []
+  if (asked?.key !== path) return html`<${Failure} error=${error} />`
+  if (!last?.deleted) return html`<${Notice} title="This key does not exist.">If it was deleted, a backup may still have it: <a href=${link('backups')}>check the backups</a>.<//>`
+  return html`<${Notice} title=${html`This key was deleted at ${last.time > 0 && html`about <${Time} at=${last.time} />, `}revision ${number(last.revision)}.`}>
+    Its <a href=${link('history', { key: path })}>history</a> shows the last value.<//><${Undo} path=${path} revision=${last.revision} />`
+}
+
 function Value({ path, format }) {
   const [shown, setShown] = useState({}), [reads, setReads] = useState(0), parts = shown.key === path ? shown : { key: path }
   const { data: v, asked, error, at } = useData('key', { ...parts, format, reads })
@@ -95,7 +138,7 @@ function Value({ path, format }) {
       <${CopyCommand} text=${etcdctl('get', [key], v.format === 'yaml' ? '-w yaml' : '')} />
       ${v.editable && html`<${Opens} dialog=${Put} label="Edit…" path=${key} revision=${v.revision} lease=${v.lease} />`}
       ${v.revision > 0 && html`<${Opens} dialog=${Delete} label="Delete…" path=${key} shown=${v.revision} />`}<//>
-    ${!v.revision ? html`<${Notice} title="This key does not exist.">If it was deleted, its history may still contain the value.<//>` : html`
+    ${!v.revision ? html`<${Missing} path=${key} />` : html`
       <${Facts} of=${[...times.changed ? [['Changed', html`about <${Time} at=${times.changed} />`]] : [], ['Revision', number(v.revision)], ['Version', number(v.version)],
         ['Created', times.created ? html`about <${Time} at=${times.created} />` : 'revision ' + number(v.created_revision)], ['Size', bytes(v.bytes)],
         ['Lease', v.lease ? html`<code>${v.lease}</code>` : 'None']]} />

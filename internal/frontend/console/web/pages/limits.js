@@ -1,5 +1,5 @@
 // The Limits page shows which clients are queued or rejected, and why.
-import { CopyCommand, Failure, Header, Key, Notice, Section, Table, html } from '../ui.js'
+import { CopyCommand, Failure, Header, Key, Notice, Section, Table, html, withFlags } from '../ui.js'
 import { useData } from '../data.js'
 import { bytes, latency, number, orNone, plural } from '../format.js'
 import { Client } from './space.js'
@@ -17,7 +17,8 @@ const refused = { title: 'Rejected', width: 5, look: 'num', cell: row => orNone(
 
 function View() {
   const { data, error } = useData('status', { method: 'Admission' }, 5000)
-  if (!data) return html`<${Header} name="Limits" sentence=${error && 'Queues and limits are unavailable.'} /><${Failure} error=${error} lacks="queue or limit requests by client" />`
+  if (!data) return html`<${Header} name="Limits" sentence=${error && (error.kind === 'needs-keelson' ? 'All clients share the same limits.' : 'Queues and limits are unavailable.')} />
+    <${Failure} error=${error} lacks="queue or limit requests by client">${withFlags('It limits the size of each request with --max-request-bytes and --max-txn-ops, and the size of the database with --quota-backend-bytes.')}<//>`
   const ofAll = field => data.flatMap(m => m.answer?.[field]?.map(row => ({ ...row, member: m.name })) ?? [])
   const clients = ofAll('clients').filter(c => c.queued || c.refused || c.wait_p99_us), limits = ofAll('limits'), broken = data.find(m => m.answer?.limits_error)
   const sum = field => clients.reduce((n, c) => n + (c[field] ?? 0), 0)

@@ -1,5 +1,5 @@
 // The Space & load page shows what uses the space and which clients cause the load, like etcdctl du, top and slow.
-import { Bar, CopyCommand, Failure, Header, Key, Section, Status, Switch, Table, Time, html } from '../ui.js'
+import { Bar, CopyCommand, Facts, Failure, Header, Key, Notice, Section, Status, Switch, Table, Time, html } from '../ui.js'
 import { here, link, useApp, useData } from '../data.js'
 import { bytes, clock, etcdctl, latency, number, orNone, percent, rate } from '../format.js'
 
@@ -9,17 +9,39 @@ const size = g => (g.live_bytes ?? 0) + (g.history_bytes ?? 0)
 const figure = (title, width, field, format, look = '') => ({ title, width, look: 'num ' + look, sort: row => row[field], cell: row => format(row[field], row) })
 const amber = (odd, text) => odd ? html`<b class="warn">${text}</b>` : text
 
-export function UsageTable({ data: { groups, total }, asked: { by, prefix = '' }, limit = 8 }) {
-  const what = by ?? (groups.some(g => g.kind) ? 'kind' : 'prefix'), most = Math.max(...groups.map(size))
-  const target = ({ name = '', kind }) => !kind && !name.startsWith('"') && (by === 'key' ? link('history', { key: name }) : name.endsWith('/') && link('space', { prefix: name }))
-  const name = g => g === total ? 'Total' : html`<a href=${target(g) || null} class=${target(g) ? '' : 'quiet'}><${Key} text=${g.name?.startsWith(prefix) && g.name.slice(prefix.length) || g.name} max="60" /></a>`
-  return html`<${Table} key=${what + prefix} rows=${groups} total=${total} id=${g => g.name} hint=${g => g.hint} limit=${limit} what=${what} columns=${[
-    { title: what[0].toUpperCase() + what.slice(1), width: by === 'key' ? 25 : 14, cell: name, sort: g => g.name },
+// keysOf returns the address of a row's keys. A deleted key has only its history.
+const keysOf = ({ target, keys }) => link(target.key && !keys ? 'history' : 'keys', { ...target, view: !Object.keys(target).length && 'all' })
+
+export function UsageTable({ data: { groups, total, counts_only }, asked: { by, prefix = '' }, limit = 8 }) {
+  const what = !counts_only && by || (groups.some(g => g.kind) ? 'kind' : 'prefix'), most = Math.max(...groups.map(counts_only ? g => g.keys : size))
+  const name = g => g === total ? 'Total' : html`<a href=${keysOf(g)}><${Key} text=${g.name?.startsWith(prefix) && g.name.slice(prefix.length) || g.name} max="60" /></a>`
+  const first = { title: what[0].toUpperCase() + what.slice(1), width: what === 'key' ? 25 : 14, cell: name, sort: g => g.name }
+  const breakDown = { width: 6, look: 'num wide', cell: g => g.target?.prefix && g.target.prefix !== prefix && html`<a href=${link('space', { prefix: g.target.prefix })}>Break down</a>` }
+  const table = columns => html`<${Table} key=${what + prefix} rows=${groups} total=${total} id=${g => g.name} hint=${g => g.hint} limit=${limit} what=${what} columns=${columns} />`
+  if (counts_only) return table([first, figure('Keys', 5.5, 'keys', number), { width: 8, look: 'wide', cell: g => g !== total && html`<${Bar} value=${g.keys} of=${most} />` }, breakDown])
+  return table([first,
     figure('Keys', 5.5, 'keys', number, 't2 wide'), figure('Live', 5, 'live_bytes', n => orNone(n, bytes)),
     figure('History', 5, 'history_bytes', (n, g) => amber(g.hint, orNone(n, bytes))),
     { width: 8, look: 'wide', cell: g => html`<${Bar} value=${g.live_bytes} second=${g.history_bytes} of=${most} />` },
-    figure('Versions', 5.5, 'versions', number, 't2 wider'), figure('Largest', 5, 'largest_bytes', n => orNone(n, bytes), 't2 wider')]} />`
+    figure('Versions', 5.5, 'versions', number, 't2 wider'), figure('Largest', 5, 'largest_bytes', n => orNone(n, bytes), 't2 wider'), ...by ? [] : [breakDown]])
 }
+
+// EtcdSpace is the page for etcd, which reports the size of its database but not the sizes of its keys.
+function EtcdSpace({ usage, prefix, loadError }) {
+  const { groups: [largest], total, db_size: file = 0, db_size_in_use: used = 0, db_size_quota: quota, unix_ms } = usage.data, unused = Math.max(file - used, 0)
+  const most = largest ? html`<${Key} text=${largest.name} max="50" /> ${largest.kind ? 'have' : 'has'} ${percent(largest.keys, total.keys)} of the keys${prefix && ' under this prefix'}.` : 'There are no keys.'
+  return html`<${Header} name="Space & load" sentence=${file ? `The database file has ${bytes(file)}, of which ${percent(unused, file)} is unused.` : most}>${file > 0 && most}<//>
+    ${file > 0 && html`<section><${Facts} of=${[['File size', bytes(file)], ['In use', bytes(used)], ['Unused', bytes(unused)],
+      ['Quota', quota ? `${bytes(quota)}, ${percent(file, quota)} used` : 'Not reported'], [prefix ? 'Keys under the prefix' : 'Keys', number(total.keys)]]} /></section>`}
+    ${unused > Math.max(file / 2, 10e6) && html`<${Notice} title="More than half of the file is unused." command="etcdctl defrag">
+      etcd reuses this space, but counts it against the quota. To release it, defragment one etcd member at a time; each stops serving while it does so:<//>`}
+    <${Section} title="Keys by group" note=${html`${prefix && html`<${Key} text=${prefix} /> (<a href=${here({ prefix: '' })}>all keys</a>), `}counted at ${clock(unix_ms)}; etcd does not report their sizes`}>
+      <${Failure} error=${usage.error} /><${UsageTable} ...${usage} /><//>
+    ${loadError && html`<${Section} title="Load"><${LoadFailure} error=${loadError} /><//>`}`
+}
+
+const LoadFailure = ({ error }) => html`<${Failure} error=${error} lacks="count requests by client or key">
+  The <a href=${link('cluster')}>Cluster page</a> plots its total load, and its log lists slow requests as “apply request took too long”.<//>`
 
 // Client shows USER@ADDRESS.
 export function Client({ name = '' }) {
@@ -48,7 +70,8 @@ const slowColumns = [
 function View({ params: { prefix = '', by } }) {
   const usage = useData('usage', { prefix, by }, 15000), { data: load, error } = useData('load', {}, 5000), { data: u } = usage, { count } = useApp()
   if (usage.error && usage.error.kind === error?.kind && !u) return html`<${Header} name="Space & load" sentence="Space and load data is unavailable." />
-    <${Failure} error=${error} lacks="track space by key or requests by client" />`
+    <${Failure} error=${error} />`
+  if (u?.counts_only) return html`<${EtcdSpace} usage=${usage} prefix=${prefix} loadError=${error} />`
   const [largest] = u?.groups ?? [], busy = load?.clients.find(w => w.hint)
   const space = u && (largest ? html`<${Key} text=${largest.name} max="50" /> ${largest.kind ? 'use' : 'uses'} ${percent(size(largest), size(u.total))} of the space${prefix && ' under this prefix'}.` : 'No space is used by keys.')
   return html`
@@ -60,7 +83,7 @@ function View({ params: { prefix = '', by } }) {
         <${Switch} name="by" value=${by} options=${[['', 'Groups'], ...count.data?.kubernetes ? [['namespace', 'Namespaces']] : [], ['key', 'Largest keys']]} />`}>
       <${Failure} error=${usage.error} />${u && html`<${UsageTable} ...${usage} />`}<//>
     <${Section} title="Load by client and key" note=${load && `last ${number(load.seconds)} seconds on ${load.members.join(', ')}: ${rate((load.total.requests ?? 0) / load.seconds)} requests per second`}>
-      <${Failure} error=${error} />${load && html`<${Work} title="Client" rows=${load.clients} load=${load} />
+      <${LoadFailure} error=${error} />${load && html`<${Work} title="Client" rows=${load.clients} load=${load} />
         <${Work} title="Group" rows=${load.groups} load=${load} /><${Work} title="Key" rows=${load.keys} load=${load} />
         ${load.notes?.map(note => html`<p class="after row"><${Status} level="warn" />${note}</p>`)}`}<//>
     ${load && html`<${Section} title="Slow requests" note="longer than --warning-unary-request-duration">
