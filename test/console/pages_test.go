@@ -186,6 +186,7 @@ func TestRestore(t *testing.T) {
 	must(m.Revoke(t.Context(), revoked))(t)
 	b := openTab(t, m.ctlConsole("--write"))
 	b.visit("keys?search=heckou", "2 keys contain “heckou”, including 1 deleted key")
+	b.until(`[...document.querySelectorAll('.found > bdi')].every(name => name.offsetWidth > 0)`)
 	b.look("search")
 	b.click("checkout")
 	b.shows("This key was deleted", "etcdctl undo "+key+" --rev 3")

@@ -9,7 +9,7 @@ function View() {
   const { data: b, error } = useData('backups', {}, 30000)
   if (error?.kind === 'off') return html`<${Header} name="Backups" sentence="No automatic backups.">Snapshots that you save manually are not listed here.<//>
     <${Notice} title="Automatic backups can restore any point in the last 7 days." command="--backup-url=file:///backup/etcd">To enable them, start all members with this flag. It also accepts s3://BUCKET/PATH.<//>`
-  if (!b) return html`<${Header} name="Backups" sentence=${error && (error.kind === 'needs-keelson' ? 'Backups of this cluster are up to you.' : 'The backup status is unavailable.')} />
+  if (!b) return html`<${Header} name="Backups" sentence=${error && (error.kind === 'needs-keelson' ? 'No automatic backups.' : 'The backup status is unavailable.')} />
     <${Failure} error=${error} lacks="make automatic backups" command="etcdctl snapshot save backup.db">Save a snapshot regularly, for example from a cron job, and keep it on another machine:<//>`
   const gaps = b.gaps ?? [], problems = b.problems ?? [], restorable = b.oldest_unix_ms > 0 && b.log_unix_ms > 0
   return html`

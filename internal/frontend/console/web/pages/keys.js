@@ -34,7 +34,7 @@ function View({ params }) {
       ${largest && html`The largest ${asked.kinds ? 'kind' : 'group'} is <${Key} text=${largest.kind ?? largest.path} max="50" /> with ${plural(largest.keys, 'key')}. `}
       ${found.data?.starting > 0 && html`<a href=${link('keys', { prefix: found.asked.text })}>${plural(found.data.starting, 'key starts', 'keys start')} with it</a>. `}
       ${found.data?.live_only ? 'etcd cannot list deleted keys. ' : searching ? 'Deleted keys are listed until the next compaction. ' : 'Values are read only when you open them. '}
-      <button class="link" onClick=${refresh}>Refresh</button> · <a href=${here({ deleted: !deleted && '1', namespace: '', key: '' })}>${deleted ? 'Show existing keys' : 'Show deleted keys'}</a><//>
+      <button class="link" onClick=${refresh}>Refresh</button> · <a href=${here({ deleted: !deleted && '1', namespace: '', key: '' })}>${deleted ? 'Show all keys' : 'Show only deleted keys'}</a><//>
     <div class="panes ${key ? 'at-object' : 'at-list'}">
       <div class="tree"><${Search} name="search" value=${search} label="Key contains" />
         ${searching ? html`<${Found} key=${JSON.stringify(found.asked)} page=${found} chosen=${key} first />`

@@ -29,11 +29,12 @@ export function UsageTable({ data: { groups, total, counts_only }, asked: { by, 
 // EtcdSpace is the page for etcd, which reports the size of its database but not the sizes of its keys.
 function EtcdSpace({ usage, prefix, loadError }) {
   const { groups: [largest], total, db_size: file = 0, db_size_in_use: used = 0, db_size_quota: quota, unix_ms } = usage.data, unused = Math.max(file - used, 0)
+  const member = useApp().overview.data?.members.find(m => m.asked && !m.keelson)
   const most = largest ? html`<${Key} text=${largest.name} max="50" /> ${largest.kind ? 'have' : 'has'} ${percent(largest.keys, total.keys)} of the keys${prefix && ' under this prefix'}.` : 'There are no keys.'
-  return html`<${Header} name="Space & load" sentence=${file ? `The database file has ${bytes(file)}, of which ${percent(unused, file)} is unused.` : most}>${file > 0 && most}<//>
+  return html`<${Header} name="Space & load" sentence=${file ? `The database file is ${bytes(file)}, and ${percent(unused, file)} of it is unused.` : most}>${file > 0 && most}<//>
     ${file > 0 && html`<section><${Facts} of=${[['File size', bytes(file)], ['In use', bytes(used)], ['Unused', bytes(unused)],
       ['Quota', quota ? `${bytes(quota)}, ${percent(file, quota)} used` : 'Not reported'], [prefix ? 'Keys under the prefix' : 'Keys', number(total.keys)]]} /></section>`}
-    ${unused > Math.max(file / 2, 10e6) && html`<${Notice} title="More than half of the file is unused." command="etcdctl defrag">
+    ${member && unused > Math.max(file / 2, 10e6) && html`<${Notice} title="More than half of the file on ${member.name} is unused." command=${etcdctl('defrag --endpoints', [member.url])}>
       etcd reuses this space, but counts it against the quota. To release it, defragment one etcd member at a time; each stops serving while it does so:<//>`}
     <${Section} title="Keys by group" note=${html`${prefix && html`<${Key} text=${prefix} /> (<a href=${here({ prefix: '' })}>all keys</a>), `}counted at ${clock(unix_ms)}; etcd does not report their sizes`}>
       <${Failure} error=${usage.error} /><${UsageTable} ...${usage} /><//>
