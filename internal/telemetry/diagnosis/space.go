@@ -120,7 +120,7 @@ func (c *cluster) checkQuota() {
 	case !slices.ContainsFunc(alarms, func(a *keelsonv1.ReportedAlarm) bool { return !a.GetClearsItself() }):
 		p.Context += " Writes resume by themselves once there is free space."
 		if len(p.Steps) == 0 {
-			p.Steps = []Step{{Title: "Check again in a few seconds."}}
+			p.Steps = []Step{{Title: "Check again in 15 seconds."}}
 		}
 	case len(c.alarms(alarmCorrupt)) == 0: // The command would disarm that alarm too.
 		p.Steps = append(p.Steps, Step{
