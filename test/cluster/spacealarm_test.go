@@ -13,15 +13,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// skipUnlessLong skips a test that has to wait for the delay after which a NOSPACE alarm is cleared.
-func skipUnlessLong(t *testing.T) {
-	skipIfShort(t)
-	if minutes == 0 {
-		t.Skip("this test waits for a long time: set KEELSON_CLUSTER_MINUTES")
-	}
-	t.Parallel()
-}
-
 // restartWithQuota kills a member and starts it with another quota.
 func (c *cluster) restartWithQuota(m *member, bytes int) {
 	c.t.Helper()
