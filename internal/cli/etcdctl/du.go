@@ -54,7 +54,7 @@ a second per million keys, and has no timeout unless --command-timeout is set.`,
 			}
 			ctx, cancel := c.limitedByFlag(cmd)
 			defer cancel()
-			a, err := c.usage(ctx, client, r)
+			a, err := fetchUsage(ctx, c, client, r)
 			if err != nil {
 				return err
 			}
@@ -67,10 +67,11 @@ a second per million keys, and has no timeout unless --command-timeout is set.`,
 	return cmd
 }
 
-// usage gets the report from any member that responds. If that member runs etcd, as some do during a migration, it
-// tries each endpoint in turn.
-func (c *ctl) usage(
+// fetchUsage gets the report from any member that responds. If that member runs etcd, as some do during a migration,
+// it tries each endpoint in turn.
+func fetchUsage(
 	ctx context.Context,
+	c *ctl,
 	client *clientv3.Client,
 	r *keelsonv1.UsageRequest,
 ) (*keelsonv1.UsageResponse, error) {

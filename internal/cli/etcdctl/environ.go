@@ -59,7 +59,7 @@ func (c *ctl) applyEnviron(cmd *cobra.Command) error {
 				"variable or disable flag))",
 			zap.String("environment-variable", conflict),
 		)
-		c.printHint(fmt.Sprintf("omit the flag, or unset %s.", conflict))
+		printHint(c, fmt.Sprintf("omit the flag, or unset %s.", conflict))
 		return silent(exitError)
 	}
 

@@ -24,7 +24,7 @@ type hinted struct {
 func (h hinted) Unwrap() error { return h.error }
 
 // printHint prints advice to stderr, unless it is empty.
-func (c *ctl) printHint(hint string) {
+func printHint(c *ctl, hint string) {
 	switch {
 	case hint == "":
 	case c.StderrWidth == nil:
@@ -35,23 +35,23 @@ func (c *ctl) printHint(hint string) {
 }
 
 // hintOnTerminal prints advice after a command that has succeeded, but only if a person is reading its output.
-func (c *ctl) hintOnTerminal(hint string) {
+func hintOnTerminal(c *ctl, hint string) {
 	readable := c.globals.writeOut == "simple" || c.globals.writeOut == "table"
 	if readable && c.StderrWidth != nil && c.onTerminal() {
-		c.printHint(hint)
+		printHint(c, hint)
 	}
 }
 
 // printError prints the error with which a command has failed, followed by any advice.
-func (c *ctl) printError(err error) {
+func printError(c *ctl, err error) {
 	hint := make(chan string, 1)
-	go func() { hint <- c.hintFor(err) }() // ends within causeTimeout
+	go func() { hint <- hintFor(c, err) }() // ends within causeTimeout
 	fmt.Fprintf(c.Stderr, "Error: %v\n", c.withCause(err, c.client, c.client.Endpoints...))
-	c.printHint(<-hint)
+	printHint(c, <-hint)
 }
 
 // hintFor returns the advice for an error, or "" if there is none.
-func (c *ctl) hintFor(err error) string {
+func hintFor(c *ctl, err error) string {
 	if h, ok := errors.AsType[hinted](err); ok {
 		return h.hint
 	}

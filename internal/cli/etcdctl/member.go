@@ -35,7 +35,7 @@ func memberAddCommand(c *ctl) *cobra.Command {
 				resp, err := add(ctx, strings.Split(peerURLs, ","))
 				err = c.show(memberAddResult{resp: resp, name: args[0], peerURLs: peerURLs}, err)
 				if err == nil {
-					c.hintOnTerminal(memberAddHint(peerURLs))
+					hintOnTerminal(c, memberAddHint(peerURLs))
 				}
 				return err
 			})
@@ -81,12 +81,12 @@ func memberRemoveCommand(c *ctl) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.changeMember(cmd, member, func(ctx context.Context, client *clientv3.Client, id uint64) error {
+			return changeMember(c, cmd, member, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 				resp, err := client.MemberRemove(ctx, id)
 				return c.show(memberChangeResult{id: id, done: "removed from", resp: (*pb.MemberRemoveResponse)(resp)}, err)
 			})
 		})
-	cmd.ValidArgsFunction = c.completeMembers(anyMember)
+	cmd.ValidArgsFunction = completeMembers(c, anyMember)
 	return cmd
 }
 
@@ -101,12 +101,12 @@ func memberUpdateCommand(c *ctl) *cobra.Command {
 			if peerURLs == "" {
 				return badArguments("member peer urls not provided")
 			}
-			return c.changeMember(cmd, member, func(ctx context.Context, client *clientv3.Client, id uint64) error {
+			return changeMember(c, cmd, member, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 				resp, err := client.MemberUpdate(ctx, id, strings.Split(peerURLs, ","))
 				return c.show(memberChangeResult{id: id, done: "updated in", resp: (*pb.MemberUpdateResponse)(resp)}, err)
 			})
 		})
-	cmd.ValidArgsFunction = c.completeMembers(anyMember)
+	cmd.ValidArgsFunction = completeMembers(c, anyMember)
 	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "new comma-separated peer URLs of the member")
 	return cmd
 }
@@ -118,17 +118,18 @@ func memberPromoteCommand(c *ctl) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.changeMember(cmd, member, func(ctx context.Context, client *clientv3.Client, id uint64) error {
+			return changeMember(c, cmd, member, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 				resp, err := client.MemberPromote(ctx, id)
 				return c.show(memberChangeResult{id: id, done: "promoted in", resp: (*pb.MemberPromoteResponse)(resp)}, err)
 			})
 		})
-	cmd.ValidArgsFunction = c.completeMembers((*pb.Member).GetIsLearner)
+	cmd.ValidArgsFunction = completeMembers(c, (*pb.Member).GetIsLearner)
 	return cmd
 }
 
 // changeMember is like c.request, but also passes the ID of the member with the given name or ID.
-func (c *ctl) changeMember(
+func changeMember(
+	c *ctl,
 	cmd *cobra.Command,
 	member string,
 	change func(context.Context, *clientv3.Client, uint64) error,
@@ -157,7 +158,7 @@ func memberListCommand(c *ctl) *cobra.Command {
 			resp, err := client.MemberList(ctx, opts...)
 			err = c.show(memberListResult{resp}, err)
 			if err == nil {
-				c.hintOnTerminal(`"started" does not mean running; for that, see "etcdctl cluster status".`)
+				hintOnTerminal(c, `"started" does not mean running; for that, see "etcdctl cluster status".`)
 			}
 			return err
 		})

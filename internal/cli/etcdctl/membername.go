@@ -83,12 +83,12 @@ func isVoter(m *pb.Member) bool { return !m.IsLearner }
 
 // completeMembers returns a function that completes a command's argument with the members that are eligible for it.
 // It offers a member's name if the name identifies the member, and the ID otherwise.
-func (c *ctl) completeMembers(eligible func(*pb.Member) bool) cobra.CompletionFunc {
+func completeMembers(c *ctl, eligible func(*pb.Member) bool) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		members := c.membersForCompletion(cmd)
+		members := membersForCompletion(c, cmd)
 		var words []string
 		for _, m := range members {
 			word := m.Name
@@ -113,7 +113,7 @@ func needsQuoting(r rune) bool {
 }
 
 // membersForCompletion returns the members, or nil if they cannot be listed within the dial timeout without a prompt.
-func (c *ctl) membersForCompletion(cmd *cobra.Command) []*pb.Member {
+func membersForCompletion(c *ctl, cmd *cobra.Command) []*pb.Member {
 	c.completing = true
 	client, err := c.connect(cmd)
 	if err != nil {

@@ -21,7 +21,7 @@ func moveLeaderCommand(c *ctl) *cobra.Command {
 			}
 			return c.moveLeader(cfg, args[0])
 		})
-	cmd.ValidArgsFunction = c.completeMembers(isVoter)
+	cmd.ValidArgsFunction = completeMembers(c, isVoter)
 	return cmd
 }
 

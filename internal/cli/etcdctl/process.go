@@ -79,7 +79,7 @@ func Main(args []string, p Process) int {
 	}
 	f := asFailure(err)
 	if f.err != nil {
-		c.printError(f.err)
+		printError(c, f.err)
 	}
 	if errors.Is(rpctypes.Error(f.err), rpctypes.ErrNoSpace) {
 		fmt.Fprintln(p.Stderr, noSpaceHint)

@@ -70,7 +70,7 @@ func TestTopRestoresTerminal(t *testing.T) {
 		}
 		restored := 0
 		c.RawStdin = func() (func(), error) { return func() { restored++ }, nil }
-		err := c.refreshTop(c.client, c.client.Endpoints, &topFlags{sort: "cpu", rows: 10})
+		err := liveTop{c, c.client, c.client.Endpoints, &topFlags{sort: "cpu", rows: 10}}.run()
 		if (err != nil) != (how == "error") || restored != 1 {
 			t.Errorf("after %q, top returned %v and restored the terminal %d times, want once", how, err, restored)
 		}
@@ -94,13 +94,13 @@ func TestUsageDuringMigration(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a, err := c.usage(t.Context(), client, &keelsonv1.UsageRequest{}); err != nil || a == nil {
-		t.Errorf("usage() = %v, %v; want the report of the Keelson member", a, err)
+	if a, err := fetchUsage(t.Context(), c, client, &keelsonv1.UsageRequest{}); err != nil || a == nil {
+		t.Errorf("fetchUsage() = %v, %v; want the report of the Keelson member", a, err)
 	}
 	keelsonErr = status.Error(codes.Internal, "broken")
 	const want = "old:1 runs etcd 3.7.1, which has no \"etcdctl du\"\nnew:1: broken"
-	if _, err := c.usage(t.Context(), client, &keelsonv1.UsageRequest{}); err == nil || err.Error() != want {
-		t.Errorf("usage() failed with %q, want %q", err, want)
+	if _, err := fetchUsage(t.Context(), c, client, &keelsonv1.UsageRequest{}); err == nil || err.Error() != want {
+		t.Errorf("fetchUsage() failed with %q, want %q", err, want)
 	}
 }
 

@@ -31,11 +31,11 @@ func topCommand(c *ctl) *cobra.Command {
 				endpoints,
 				"top",
 				askTop,
-				func(all []*keelsonv1.TopResponse) error { return c.out.print(c.topResult(&f, all)) },
+				func(all []*keelsonv1.TopResponse) error { return c.out.print(f.result(all, c.width())) },
 			)
 		}
 		f.rowsGiven = cmd.Flags().Changed("rows")
-		return c.refreshTop(cfg, endpoints, &f)
+		return liveTop{c, cfg, endpoints, &f}.run()
 	})
 	cmd.Long = `Shows the clients and keys that caused the most load in the last 30 to 60
 seconds. On a terminal, the display refreshes until you press q.
@@ -59,10 +59,10 @@ func askTop(ctx context.Context, o keelsonv1.OperationsClient, _ string) (*keels
 	return o.Top(ctx, &keelsonv1.TopRequest{Limit: 1000})
 }
 
-func (c *ctl) topResult(f *topFlags, all []*keelsonv1.TopResponse) *topResult {
+func (f *topFlags) result(all []*keelsonv1.TopResponse, width int) *topResult {
 	sum := report.Sum(all)
 	report.Sort(sum, orders[f.sort])
-	return &topResult{report.Top{Members: all, Sum: sum, Keys: f.keys, Rows: f.rows}, c.width()}
+	return &topResult{report.Top{Members: all, Sum: sum, Keys: f.keys, Rows: f.rows}, width}
 }
 
 type topFlags struct {

@@ -26,20 +26,29 @@ type topRound struct {
 	err       error
 }
 
-// refreshTop redraws the tables periodically until the user quits, a signal arrives or no member responds.
-func (c *ctl) refreshTop(cfg clientv3.Config, endpoints []string, f *topFlags) error {
+// liveTop is the display of top on a terminal.
+type liveTop struct {
+	c         *ctl
+	cfg       clientv3.Config
+	endpoints []string
+	flags     *topFlags
+}
+
+// run redraws the tables periodically until the user quits, a signal arrives or no member responds.
+func (l liveTop) run() error {
+	c, endpoints := l.c, l.endpoints
 	// Signals are caught for as long as the terminal is in raw mode, so that they cannot leave it that way.
 	ctx, release := c.catchSignals(context.Background())
 	defer release()
 	ctx, quit := context.WithCancel(ctx)
 	defer quit()
-	footer, restore := c.quitOnKey(quit)
+	footer, restore := l.quitOnKey(quit)
 	defer restore()
 
 	for {
 		var round *topRound
 		select {
-		case round = <-c.startTopRound(cfg, endpoints):
+		case round = <-l.startRound():
 		case <-ctx.Done():
 			return nil
 		}
@@ -52,7 +61,7 @@ func (c *ctl) refreshTop(cfg clientv3.Config, endpoints []string, f *topFlags) e
 			header = fmt.Sprintf("%d of %d endpoints did not respond; use --once to see why\n", missing, len(endpoints))
 		}
 		const clearScreen = "\x1b[H\x1b[2J"
-		writeRaw(c.Stdout, clearScreen+c.topScreen(f, round.responses, header, footer))
+		writeRaw(c.Stdout, clearScreen+l.screen(round.responses, header, footer))
 		t := c.Clock.NewTimer(topInterval)
 		select {
 		case <-t.C():
@@ -63,15 +72,15 @@ func (c *ctl) refreshTop(cfg clientv3.Config, endpoints []string, f *topFlags) e
 	}
 }
 
-// startTopRound asks the endpoints in the background, so that a member that hangs does not keep the user from
+// startRound asks the endpoints in the background, so that a member that hangs does not keep the user from
 // quitting. The goroutine prints nothing, and ends within one command timeout per endpoint.
-func (c *ctl) startTopRound(cfg clientv3.Config, endpoints []string) <-chan *topRound {
+func (l liveTop) startRound() <-chan *topRound {
 	round := &topRound{}
-	background := *c
+	background := *l.c
 	background.Stderr = &round.messages
 	done := make(chan *topRound, 1)
 	go func() {
-		round.err = operate(&background, cfg, endpoints, "top", askTop, func(all []*keelsonv1.TopResponse) error {
+		round.err = operate(&background, l.cfg, l.endpoints, "top", askTop, func(all []*keelsonv1.TopResponse) error {
 			round.responses = all
 			return nil
 		})
@@ -80,12 +89,12 @@ func (c *ctl) startTopRound(cfg clientv3.Config, endpoints []string) <-chan *top
 	return done
 }
 
-// topScreen returns one screen of output. Unless -n was given, the tables are shortened to fit the terminal.
-func (c *ctl) topScreen(f *topFlags, all []*keelsonv1.TopResponse, header, footer string) string {
-	top, height := c.topResult(f, all), c.height()
+// screen returns one screen of output. Unless -n was given, the tables are shortened to fit the terminal.
+func (l liveTop) screen(all []*keelsonv1.TopResponse, header, footer string) string {
+	top, height := l.flags.result(all, l.c.width()), l.c.height()
 	for {
 		text := header + top.Text(top.width) + footer
-		if f.rowsGiven || top.Rows == 1 || height == 0 || strings.Count(text, "\n") < height {
+		if l.flags.rowsGiven || top.Rows == 1 || height == 0 || strings.Count(text, "\n") < height {
 			return text
 		}
 		top.Rows--
@@ -94,17 +103,17 @@ func (c *ctl) topScreen(f *topFlags, all []*keelsonv1.TopResponse, header, foote
 
 // quitOnKey calls quit when one of quitKeys is pressed. It returns a line that tells the user so, and a function that
 // restores the terminal. If stdin is not a terminal, it reads nothing and the line is empty.
-func (c *ctl) quitOnKey(quit func()) (footer string, restore func()) {
-	if c.RawStdin == nil {
+func (l liveTop) quitOnKey(quit func()) (footer string, restore func()) {
+	if l.c.RawStdin == nil {
 		return "", func() {}
 	}
-	restore, err := c.RawStdin()
+	restore, err := l.c.RawStdin()
 	if err != nil {
 		return "", func() {} // Ctrl-C still works
 	}
 	go func() { // A read cannot be canceled, so this goroutine may last until the process exits.
 		for {
-			key, err := c.stdin.ReadByte()
+			key, err := l.c.stdin.ReadByte()
 			if err != nil || strings.IndexByte(quitKeys, key) >= 0 {
 				quit()
 				return

@@ -28,7 +28,7 @@ func (f *Flags) Register(to *pflag.FlagSet) {
 	to.StringVar(&f.delimiter, "delimiter", "/", "separator between key components")
 	to.BoolVar(&f.keys, "keys", false, "show the largest keys, counting all their versions")
 	to.StringVar(&f.sort, "sort", "size", "sort by size, live, history, keys, versions or name")
-	to.IntVarP(&f.rows, "rows", "n", 20, "number of rows, at most 1000; by default no more than fit the terminal")
+	to.IntVarP(&f.rows, "rows", "n", 20, "number of rows, at most 1000")
 	to.StringVar(&f.kubernetes, "kubernetes-prefix", "/registry/", "prefix under which Kubernetes stores its keys")
 }
 
