@@ -94,6 +94,8 @@ const (
 	Event_CONNECTED      Event_Kind = 2
 	Event_ALARM_RAISED   Event_Kind = 3
 	Event_ALARM_DISARMED Event_Kind = 4
+	// STARTED: the member itself has started.
+	Event_STARTED Event_Kind = 5
 )
 
 // Enum value maps for Event_Kind.
@@ -104,6 +106,7 @@ var (
 		2: "CONNECTED",
 		3: "ALARM_RAISED",
 		4: "ALARM_DISARMED",
+		5: "STARTED",
 	}
 	Event_Kind_value = map[string]int32{
 		"LEADER":         0,
@@ -111,6 +114,7 @@ var (
 		"CONNECTED":      2,
 		"ALARM_RAISED":   3,
 		"ALARM_DISARMED": 4,
+		"STARTED":        5,
 	}
 )
 
@@ -897,10 +901,13 @@ type SeriesRequest struct {
 	//	rates per second:     gets, puts, txns, deletes, leases, sent_bytes, received_bytes
 	//	latencies in seconds: read_p50, read_p99, write_p50, write_p99, sync_p50, sync_p99
 	//	gauges:               disk_bytes, in_use_bytes, keys, watchers, slow_watchers
+	//	failures per second:  failed_unavailable, failed_deadline, failed_exhausted (by gRPC status code)
+	//	the member's machine: cpu_cores, memory_bytes, disk_free_bytes, round_trip (the longest, in seconds)
 	Names      []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
 	FromUnixMs int64    `protobuf:"varint,2,opt,name=from_unix_ms,json=fromUnixMs,proto3" json:"from_unix_ms,omitempty"`
 	// step_ms selects the resolution. Values up to 5000 select five-second steps, which are kept for an
-	// hour. Larger values select one-minute steps, which are kept for a day.
+	// hour. Values up to 60000 select one-minute steps, which are kept for a day. Larger values
+	// select 15-minute steps, which are kept for a week.
 	StepMs        int64 `protobuf:"varint,3,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3927,19 +3934,20 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\n" +
 	"TimeSeries\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06values\x18\x02 \x03(\x02R\x06values\"\xda\x01\n" +
+	"\x06values\x18\x02 \x03(\x02R\x06values\"\xe7\x01\n" +
 	"\x05Event\x12\x17\n" +
 	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12*\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x16.keelson.v1.Event.KindR\x04kind\x12\x1b\n" +
 	"\tmember_id\x18\x03 \x01(\x04R\bmemberId\x12\x14\n" +
-	"\x05alarm\x18\x04 \x01(\tR\x05alarm\"Y\n" +
+	"\x05alarm\x18\x04 \x01(\tR\x05alarm\"f\n" +
 	"\x04Kind\x12\n" +
 	"\n" +
 	"\x06LEADER\x10\x00\x12\x10\n" +
 	"\fDISCONNECTED\x10\x01\x12\r\n" +
 	"\tCONNECTED\x10\x02\x12\x10\n" +
 	"\fALARM_RAISED\x10\x03\x12\x12\n" +
-	"\x0eALARM_DISARMED\x10\x04\"\x14\n" +
+	"\x0eALARM_DISARMED\x10\x04\x12\v\n" +
+	"\aSTARTED\x10\x05\"\x14\n" +
 	"\x12ConsoleCodeRequest\"=\n" +
 	"\x13ConsoleCodeResponse\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +

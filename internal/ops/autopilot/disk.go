@@ -88,7 +88,7 @@ func (d disk) hasState() (bool, error) {
 	if d.dirs.Fenced(d.fs) {
 		return true, nil
 	}
-	harmless := []string{lockName, recordName, keyring.FileName, "snap", "wal"}
+	harmless := []string{lockName, recordName, keyring.FileName, datadir.SeriesName, "snap", "wal"}
 	isOther := func(name string) bool { return !slices.Contains(harmless, strings.TrimSuffix(name, ".tmp")) }
 	isNotGuard := func(name string) bool { return name != path.Base(d.dirs.DB()) || !d.dirs.Guarded(d.fs) }
 	for _, check := range []struct {

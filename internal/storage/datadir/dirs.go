@@ -79,6 +79,10 @@ func (d Dirs) HasCheckpoint(fsys vfs.FS) bool {
 // RepairFile is the name of the file that describes a repair in progress.
 func (d Dirs) RepairFile() string { return path.Join(d.Member, "repair") }
 
+// SeriesName is the file in the member's directory that holds the console's plots. It is not part of the member's
+// state, and may be deleted at any time.
+const SeriesName = "series"
+
 // ReplacedPrefix begins the name of each directory with files that a repair has replaced.
 const ReplacedPrefix = "member.damaged-"
 

@@ -22,12 +22,21 @@ type Sample struct {
 	// Totals since startup.
 	Gets, Puts, Txns, Deletes, Leases, SentBytes, ReceivedBytes float64
 	Reads, Writes, Syncs                                        Counts
+	// The totals of the requests that have failed with the gRPC status codes of these names.
+	Unavailable, DeadlineExceeded, ResourceExhausted float64
 	// Current values.
 	DiskBytes, InUseBytes, Keys, Watchers, SlowWatchers float64
 	Leader                                              base.MemberID   // 0 if there is no leader
 	Disconnected                                        []base.MemberID // other members
 	Members                                             []base.MemberID
 	Alarms                                              []string
+	// Current values of the process and its machine. They are 0 if they are unknown.
+	CPUCores, MemoryBytes float64
+	RoundTrip             time.Duration // the longest to any other member
+	// DiskFreeBytes is NaN if it is unknown, because 0 means that the disk is full.
+	DiskFreeBytes float64
+
+	cpuSeconds float64 // the integral of CPUCores, which gives the average over a longer step
 }
 
 // names are the names of the series, in the order in which the between function returns their values. Their
@@ -36,6 +45,8 @@ var names = [...]string{
 	"gets", "puts", "txns", "deletes", "leases", "sent_bytes", "received_bytes",
 	"read_p50", "read_p99", "write_p50", "write_p99", "sync_p50", "sync_p99",
 	"disk_bytes", "in_use_bytes", "keys", "watchers", "slow_watchers",
+	"failed_unavailable", "failed_deadline", "failed_exhausted",
+	"cpu_cores", "memory_bytes", "disk_free_bytes", "round_trip",
 }
 
 // between returns the value of each series for the interval from sample a to sample b.
@@ -49,10 +60,21 @@ func between(a, b *Sample) (values [len(names)]float32) {
 		b.Writes.quantile(&a.Writes, .5), b.Writes.quantile(&a.Writes, .99),
 		b.Syncs.quantile(&a.Syncs, .5), b.Syncs.quantile(&a.Syncs, .99),
 		b.DiskBytes, b.InUseBytes, b.Keys, b.Watchers, b.SlowWatchers,
+		(b.Unavailable - a.Unavailable) / t, (b.DeadlineExceeded - a.DeadlineExceeded) / t,
+		(b.ResourceExhausted - a.ResourceExhausted) / t,
+		measured(b.cpuSeconds-a.cpuSeconds) / t, measured(b.MemoryBytes), b.DiskFreeBytes, measured(b.RoundTrip.Seconds()),
 	} {
 		values[i] = float32(v)
 	}
 	return values
+}
+
+// measured turns the 0 of an unknown value into NaN, so that a plot shows a gap.
+func measured(v float64) float64 {
+	if v == 0 {
+		return math.NaN()
+	}
+	return v
 }
 
 // window holds the values for the most recent steps.
@@ -68,8 +90,10 @@ type row struct {
 	values [len(names)]float32
 }
 
+func (w *window) numberAt(t time.Time) int64 { return t.UnixMilli() / w.step.Milliseconds() }
+
 func (w *window) add(s *Sample) {
-	number := s.Time.UnixMilli() / w.step.Milliseconds()
+	number := w.numberAt(s.Time)
 	if n := len(w.rows); n > 0 {
 		// A sample that is slightly early or late must not leave a gap.
 		if next := w.rows[n-1].number + 1; number >= next-1 && number <= next+1 {
@@ -82,34 +106,47 @@ func (w *window) add(s *Sample) {
 	w.last = s
 }
 
+// resolutions lists the steps of the windows, the finest first, and for how long their values are kept.
+var resolutions = [...]struct{ step, keep time.Duration }{
+	{Step, time.Hour},
+	{time.Minute, 24 * time.Hour},
+	{15 * time.Minute, 7 * 24 * time.Hour},
+}
+
 // Recorder keeps the series and events of a member. It is safe for concurrent use.
 type Recorder struct {
 	started time.Time
 
-	mu        sync.Mutex
-	hour, day window
-	samples   int
-	events    []*keelsonv1.Event
+	mu      sync.Mutex
+	windows [len(resolutions)]window
+	samples int
+	events  []*keelsonv1.Event
 }
 
 // NewRecorder returns a Recorder that starts from the given sample. The Recorder takes ownership of it.
 func NewRecorder(first *Sample) *Recorder {
-	return &Recorder{
+	r := &Recorder{
 		started: first.Time,
-		hour:    window{step: Step, length: int64(time.Hour / Step), last: first},
-		day:     window{step: time.Minute, length: 24 * 60, last: first},
+		events:  []*keelsonv1.Event{{UnixMs: first.Time.UnixMilli(), Kind: keelsonv1.Event_STARTED}},
 	}
+	for i, res := range resolutions {
+		r.windows[i] = window{step: res.step, length: int64(res.keep / res.step), last: first}
+	}
+	return r
 }
 
 // Add records the next sample and takes ownership of it.
 func (r *Recorder) Add(s *Sample) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.noteEventsLocked(r.hour.last, s)
-	r.hour.add(s)
+	last := r.windows[0].last
+	s.cpuSeconds = last.cpuSeconds + s.CPUCores*max(s.Time.Sub(last.Time).Seconds(), 0)
+	r.noteEventsLocked(last, s)
 	r.samples++
-	if r.samples%int(r.day.step/Step) == 0 {
-		r.day.add(s)
+	for i := range r.windows {
+		if w := &r.windows[i]; r.samples%int(w.step/Step) == 0 {
+			w.add(s)
+		}
 	}
 }
 
@@ -154,9 +191,12 @@ func (r *Recorder) Query(q *keelsonv1.SeriesRequest) *keelsonv1.SeriesResponse {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	w := &r.hour
-	if q.StepMs > Step.Milliseconds() {
-		w = &r.day
+	var w *window
+	for i := range r.windows {
+		w = &r.windows[i]
+		if q.StepMs <= w.step.Milliseconds() {
+			break
+		}
 	}
 	out := &keelsonv1.SeriesResponse{
 		StartedUnixMs: r.started.UnixMilli(),

@@ -40,7 +40,7 @@ func TestWindowsAreBounded(t *testing.T) {
 	for i := 1; i <= 18_000; i++ {
 		r.Add(&Sample{Time: start.Add(time.Duration(i) * Step), Puts: float64(50 * i), Leader: base.MemberID(i)})
 	}
-	for step, length := range map[int64]int{0: 720, 60_000: 1440} {
+	for step, length := range map[int64]int{0: 720, 60_000: 1440, 900_000: 100} {
 		a := r.Query(&keelsonv1.SeriesRequest{Names: []string{"puts", "unknown"}, StepMs: step})
 		if len(a.Series) != 1 || len(a.Series[0].Values) != length || a.Series[0].Values[7] != 10 ||
 			len(a.Events) != maxEvents {
@@ -83,7 +83,7 @@ func TestEvents(t *testing.T) {
 	for _, e := range r.Query(&keelsonv1.SeriesRequest{}).Events {
 		got += fmt.Sprintf("%v %d%s, ", e.Kind, e.MemberId, e.Alarm)
 	}
-	if want := "LEADER 2, DISCONNECTED 2, DISCONNECTED 3, LEADER 0, ALARM_RAISED 0NOSPACE, CONNECTED 2, LEADER 1, ALARM_DISARMED 0NOSPACE, "; got != want {
+	if want := "STARTED 0, LEADER 2, DISCONNECTED 2, DISCONNECTED 3, LEADER 0, ALARM_RAISED 0NOSPACE, CONNECTED 2, LEADER 1, ALARM_DISARMED 0NOSPACE, "; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 }
