@@ -111,7 +111,6 @@ func TestRights(t *testing.T) {
 		"login":    {{`{}`, 200, `"user":"ann"`}},
 		"logout":   nil, // last
 		"overview": {{`{}`, 200, "m1"}},
-		"checks":   {{`{}`, 200, `"passed":[]`}},
 		"series":   {{`{}`, 200, "step"}},
 		"status": {
 			denied(`{"method":"ScrubStatus"}`),

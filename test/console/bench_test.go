@@ -69,7 +69,7 @@ func BenchmarkLargeStore(b *testing.B) {
 	}
 	consoles := func(i int) { // five tabs showing the Cluster page
 		v.post("overview", `{}`)
-		v.post([]string{"series", "count", "series", "checks"}[i%4], `{}`)
+		v.post([]string{"series", "count", "series"}[i%3], `{}`)
 	}
 	firstPage := func(int) { v.expect("tree", `{}`, 200) }
 	for range 5 {

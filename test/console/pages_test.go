@@ -96,13 +96,13 @@ func TestKubernetes(t *testing.T) {
 	m.put("locks/scheduler", "m1", clientv3.WithLease(must(m.Grant(t.Context(), 3600))(t).ID))
 	m.ctl("backup now --wait")
 	for page, texts := range map[string][]string{
-		"cluster": {"m1 is the leader", "Database in use"},
-		"alarms":  {"All members are responding", "No unrepaired damage has been found"},
+		"cluster": {"The cluster is healthy", "Failed requests", "Database in use"},
+		"alarms":  {"No alarms", "1 of 1 serving", "restore point"},
 		"space":   {"configmaps 5,447", "Load by client and key", "console"},
 		"limits":  {"batch-jobs", "500 requests/s"},
 		"leases":  {"locks/scheduler"},
 		"backups": {"You can restore", "Generation", "etcdutl backup restore file://"},
-		"disks":   {"No unrepaired damage has been found", "Data key age"},
+		"disks":   {"The files have not been checked yet", "Free", "Data key age"},
 		"users":   {"Authentication is off"},
 	} {
 		b.visit(page, texts...)
@@ -301,29 +301,33 @@ func TestMembersFail(t *testing.T) {
 	b := openTab(t, ms[0].console, "net::ERR_")
 	b.until(`document.querySelectorAll('td .status.ok').length === 3`)
 	b.look("three-members")
+	b.click("m3")
+	b.shows("m3 is healthy", "Free disk space", "Connected", "Disk sync latency")
+	b.look("member")
 
 	ms[2].kill()
-	b.shows(
-		"m3 has not responded for",
-		"Reads and writes still work",
-		"If one more member fails, writes will stop",
-		"No response",
-	)
+	b.shows("m3 has been down for", "Start m3 on", "m3 has not reported")
+	b.lacks("Free disk space")
+	b.look("member-without-report")
+	b.visit("cluster", "The cluster is serving", "If one more member fails, writes will stop", "Down")
+	b.until(`!document.querySelector('header .command') && !/\d [kM]?B/.test(document.querySelector('tr.stale').innerText)`)
 	b.look("member-down")
-	remote.await("overview", `{}`, "m3 unreachable")
+	remote.await("overview", `{}`, "m3 down")
 
 	ms[1].kill()
-	b.visit("alarms", "the cluster cannot accept writes", "No response from m2 and m3", "etcdutl recover")
+	b.visit("alarms", "m2 and m3 are down, so there is no majority", "Start m2 and m3")
+	b.until(`document.querySelector('.last-resort')?.innerText.includes('etcdutl recover')`)
 	b.look("no-leader")
 	b.visit("keys?key=greeting", "hello")
 	b.visit("space", "greeting")
-	remote.await("overview", `{}`, "No leader")
+	remote.await("overview", `{}`, "No majority")
 	remote.await("key", `{"key":"greeting"}`, "hello")
 
 	b.visit("cluster", "Requests per second")
 	ms[0].kill()
 	b.shows("Not updated since", "The console is not responding")
 	b.look("stale")
+	b.visit("keys", "The figures on this page are at least")
 }
 
 func TestSignIn(t *testing.T) {

@@ -44,7 +44,6 @@ func (c *Console) allRoutes() map[string]route {
 		"login":       newRoute(public, c.login),
 		"logout":      newRoute(reads, c.logout),
 		"overview":    newRoute(reads, c.overview),
-		"checks":      newRoute(reads, checks),
 		"series":      newRoute(reads, c.series),
 		"status":      newRoute(reads, statusOfMembers),
 		"backups":     newRoute(reads, backups),

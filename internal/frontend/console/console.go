@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base/clock"
 	"keelson/internal/base/lifecycle"
 )
@@ -25,6 +26,8 @@ type Cluster interface {
 	Members(context.Context) (*pb.MemberListResponse, error)
 	// Member returns a connection to one member. It supports the methods that IsMemberMethod accepts.
 	Member(*pb.Member) grpc.ClientConnInterface
+	// Survey returns the reports of all members, for package diagnosis.
+	Survey(context.Context) (*keelsonv1.SurveyResponse, error)
 }
 
 // Login is an authenticated user.
@@ -81,7 +84,6 @@ type Console struct {
 	routes   map[string]route
 	sessions *sessions
 	failures failures
-	known    lastKnown
 }
 
 // New returns a Console.

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base/lifecycle"
 )
 
@@ -21,6 +22,8 @@ func (c brokenCluster) Member(*pb.Member) grpc.ClientConnInterface { return c }
 func (brokenCluster) Members(context.Context) (*pb.MemberListResponse, error) {
 	return &pb.MemberListResponse{Header: &pb.ResponseHeader{}, Members: []*pb.Member{{ID: 1}}}, nil
 }
+
+func (brokenCluster) Survey(context.Context) (*keelsonv1.SurveyResponse, error) { panic("bug") }
 
 func (brokenCluster) NewStream(
 	context.Context,
@@ -59,7 +62,7 @@ func TestPanicsAreRecovered(t *testing.T) {
 	b.cfg.Host = brokenHost{}
 	b.cfg.Guard = &lifecycle.Guard{Logger: zap.NewNop(), Count: func() { panics.Add(1) }}
 	b.signIn("ann", "right")
-	for _, path := range []string{"users", "leases", "load"} {
+	for _, path := range []string{"users", "leases", "load", "overview"} {
 		panics.Store(0)
 		w := b.post(path, "{}")
 		if w.Code == http.StatusOK || panics.Load() == 0 {

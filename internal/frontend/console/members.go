@@ -153,9 +153,7 @@ func (x *call) leader(ctx context.Context) ([]*pb.Member, grpc.ClientConnInterfa
 
 // backups returns the backup status. It prefers to ask the leader, which makes the backups and so has the
 // most complete information. It queries only one member because the call lists the backup repository.
-func backups(ctx context.Context, x *call, _ none) (any, error) { return x.backupStatus(ctx) }
-
-func (x *call) backupStatus(ctx context.Context) (*keelsonv1.BackupStatusResponse, error) {
+func backups(ctx context.Context, x *call, _ none) (any, error) {
 	if _, leader, err := x.leader(ctx); err == nil {
 		if a, err := keelsonv1.NewOperationsClient(leader).BackupStatus(ctx, &keelsonv1.BackupStatusRequest{}); err == nil {
 			return a, nil

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -40,48 +41,53 @@ func (vs values) MarshalJSON() ([]byte, error) {
 	return append(b, ']'), nil
 }
 
-// series returns the plots of the last hour or day.
-func (c *Console) series(ctx context.Context, x *call, q struct{ Day bool }) (any, error) {
-	step, length := 5*time.Second, time.Hour
-	if q.Day {
-		step, length = time.Minute, 24*time.Hour
-	}
-	all, err := askOperations[*keelsonv1.SeriesResponse](
-		ctx,
-		x,
-		"Series",
-		&keelsonv1.SeriesRequest{StepMs: step.Milliseconds()},
-	)
+func isNaN(v float32) bool { return math.IsNaN(float64(v)) }
+
+const week = 7 * 24 * time.Hour
+
+// timeRanges holds the ranges that the pages offer, by their name in a page's address.
+var timeRanges = map[string]struct{ step, length time.Duration }{
+	"15m": {5 * time.Second, 15 * time.Minute},
+	"":    {5 * time.Second, time.Hour},
+	"6h":  {time.Minute, 6 * time.Hour},
+	"24h": {time.Minute, 24 * time.Hour},
+	"7d":  {15 * time.Minute, week},
+}
+
+// seriesRequest selects a time range, and either one member by its ID or the whole cluster.
+type seriesRequest struct{ Range, Member string }
+
+// series returns the plots of a time range. An unknown range selects the last hour.
+func (c *Console) series(ctx context.Context, x *call, q seriesRequest) (any, error) {
+	r := cmp.Or(timeRanges[q.Range], timeRanges[""])
+	request := &keelsonv1.SeriesRequest{StepMs: r.step.Milliseconds()}
+	all, err := askOperations[*keelsonv1.SeriesResponse](ctx, x, "Series", request)
 	if err != nil {
 		return nil, err
 	}
-	for i, a := range all {
-		c.known.update(a.ID, func(k *knownMember) {
-			if a.Error == nil {
-				k.series[step.Milliseconds()] = a.Response
-			}
-			all[i].Response = k.series[step.Milliseconds()]
-		})
+	if q.Member != "" {
+		all = slices.DeleteFunc(all, func(a memberResult[*keelsonv1.SeriesResponse]) bool { return a.ID != q.Member })
 	}
-	return combine(all, step.Milliseconds(), length.Milliseconds()), nil
+	return combine(all, r.step.Milliseconds(), r.length.Milliseconds()), nil
 }
 
-// combine merges the members' series. The result ends at the last step that all responding members
-// have, so that sums do not dip at the end.
+// combine merges the members' series. The result ends at the last step that all members have, so that sums do not dip
+// at the end. A member that is more than two steps behind has just restarted, and is not waited for.
 func combine(all []memberResult[*keelsonv1.SeriesResponse], step, length int64) *plots {
 	p := &plots{Step: step, Series: map[string]values{}, Sync: map[string]values{}}
-	from, end := int64(math.MaxInt64), int64(math.MaxInt64)
+	from := int64(math.MaxInt64)
+	var ends []int64
 	for _, a := range all {
 		for _, s := range a.Response.GetSeries() {
 			from = min(from, a.Response.FromUnixMs)
-			if a.Error == nil {
-				end = min(end, a.Response.FromUnixMs+int64(len(s.Values))*step)
-			}
+			ends = append(ends, a.Response.FromUnixMs+int64(len(s.Values))*step)
 		}
 	}
-	if end == math.MaxInt64 {
+	if len(ends) == 0 {
 		return p
 	}
+	newest := slices.Max(ends)
+	end := slices.Min(slices.DeleteFunc(ends, func(end int64) bool { return newest-end > 2*step }))
 	p.From = max(from, end-length)
 	p.Length = (end - p.From) / step
 	for _, a := range all {
@@ -102,7 +108,7 @@ func (p *plots) add(to values, s *keelsonv1.TimeSeries, from int64) values {
 		to = slices.Repeat(values{float32(math.NaN())}, int(p.Length))
 	}
 	highest := strings.HasSuffix(s.Name, "_p50") || strings.HasSuffix(s.Name, "_p99") ||
-		slices.Contains([]string{"disk_bytes", "in_use_bytes", "keys"}, s.Name)
+		slices.Contains([]string{"disk_bytes", "in_use_bytes", "keys", "round_trip"}, s.Name)
 	for i, v := range s.Values {
 		switch at := (from-p.From)/p.Step + int64(i); {
 		case at < 0 || at >= p.Length || isNaN(v):

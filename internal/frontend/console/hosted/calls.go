@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
 	"keelson/internal/server/caller"
 	"keelson/internal/state/auth"
@@ -141,6 +142,11 @@ func (c cluster) Members(context.Context) (*pb.MemberListResponse, error) {
 		)
 	}
 	return list, nil
+}
+
+// Survey asks only this member, which asks the others over the peer network.
+func (c cluster) Survey(ctx context.Context) (*keelsonv1.SurveyResponse, error) {
+	return keelsonv1.NewOperationsClient(c).Survey(ctx, &keelsonv1.SurveyRequest{})
 }
 
 func (c cluster) Member(m *pb.Member) grpc.ClientConnInterface {

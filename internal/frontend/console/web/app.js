@@ -2,8 +2,9 @@
 //
 // A page is a file in pages/ that exports {title, place, hotkey, badge, View}. The file name is the page's address.
 // place is the position in the navigation; each multiple of ten starts a new group. A page with a parent is not listed.
-import { Command, Dialog, Failure, Freshness, Notice, Status, classes, html, render, useEffect, useLayoutEffect, useMemo, useRef, useState } from './ui.js'
-import { App, address, ask, go, link, useApp, useData, useEvent, useKeys } from './data.js'
+import { Command, Dialog, Failure, Freshness, Notice, Status, Time, classes, html, needsAction, render, useEffect, useLayoutEffect, useMemo, useRef, useState } from './ui.js'
+import { App, address, ask, go, link, useApp, useData, useEvent, useKeys, useNow } from './data.js'
+import { duration } from './format.js'
 import * as pages from './pages.js'
 
 const entries = Object.entries(pages).filter(([, p]) => p.place).sort(([, a], [, b]) => a.place - b.place)
@@ -29,7 +30,7 @@ function Help({ close }) {
 
 function Navigation({ current, help }) {
   const app = useApp(), { session, overview, problems, stale } = app, [menu, setMenu] = useState(false)
-  const state = stale ? { level: 'none', short: 'No response' } : problems[0] ?? (overview.data && { level: 'ok', short: 'Healthy' })
+  const state = stale ? { level: 'none', short: 'No response' } : problems.find(needsAction) ?? (overview.data && { level: 'ok', short: 'Healthy' })
   const asked = overview.data?.members.find(m => m.asked)
   return html`<nav class=${menu ? 'open' : ''}>
     <div class="cluster"><${Logo} /><div><b>${overview.data?.name ?? 'Keelson'}</b>${state && html`<span class="label"><${Status} level=${state.level} />${state.short}</span>`}</div>
@@ -51,9 +52,16 @@ function moveFocus(by) {
   return next ? next.focus() : false
 }
 
+// Outdated begins every page while the overview cannot be updated.
+function Outdated({ at, error }) {
+  const now = useNow()
+  return html`<div class="outdated">${at && html`<${Notice} level="warn" title="The figures on this page are at least ${duration(now - at)} old.">
+    The last update arrived at <${Time} at=${at} />.<//>`}<${Failure} error=${error} /></div>`
+}
+
 function Console({ session }) {
   const [{ page, params }, setAddress] = useState(address), [dialog, open] = useState(null), [late, setLate] = useState(), lastG = useRef(0)
-  const overview = useData('overview', {}, 2000), checks = useData('checks', {}, 60000), count = useData('count', {}, 10000)
+  const overview = useData('overview', {}, 2000), count = useData('count', {}, 10000)
   const { View, title, parent } = pages[page] ?? pages.cluster
   const help = () => open(html`<${Help} close=${() => open(null)} />`)
   useEvent('hashchange', () => { setAddress(address()), open(null) })
@@ -62,7 +70,7 @@ function Console({ session }) {
   useLayoutEffect(() => { scrollTo(0, 0) }, [page])
   useEffect(() => { document.title = `${title} · ${overview.data?.name ?? 'Keelson'}` })
   useEffect(() => {
-    const timer = setTimeout(setLate, 7000, overview.at)
+    const timer = setTimeout(setLate, 12000, overview.at) // a survey of members that hang takes up to six seconds
     return () => clearTimeout(timer)
   }, [overview.at])
   const search = () => document.querySelector('.search input')?.focus()
@@ -77,11 +85,11 @@ function Console({ session }) {
     keys[hotkey] = () => Date.now() - lastG.current < 1500 ? (lastG.current = 0, go(link(name))) : alone()
   }
   useKeys(keys)
-  const stale = overview.at ? late === overview.at : Boolean(overview.error)
-  const problems = [...overview.data?.problems ?? [], ...checks.data?.problems ?? []]
-  return html`<${App.Provider} value=${{ session, overview, checks, count, problems, stale, open }}>
+  const stale = overview.at ? late === overview.at || overview.error?.kind === 'gone' : Boolean(overview.error)
+  const problems = overview.data?.problems ?? []
+  return html`<${App.Provider} value=${{ session, overview, count, problems, stale, open }}>
     <${Navigation} current=${parent ?? page} help=${help} />
-    <main class=${classes(stale && 'stale')} data-page=${page}>${stale && html`<${Failure} error=${overview.error} />`}<${View} params=${params} /></main>${dialog}<//>`
+    <main class=${classes(stale && 'stale')} data-page=${page}>${stale && html`<${Outdated} ...${overview} />`}<${View} params=${params} /></main>${dialog}<//>`
 }
 
 function SignIn({ session, signIn }) {

@@ -1,7 +1,7 @@
 // Requests to the server, the address of the page, and the keyboard.
 import { createContext, useContext, useEffect, useLayoutEffect, useRef, useState } from './lib/standalone.module.js'
 
-// App has what all pages share: session, overview, checks, count, problems.
+// App has what all pages share: session, overview, count, problems.
 export const App = createContext()
 export const useApp = () => useContext(App)
 
@@ -61,7 +61,7 @@ export function useData(path, request = {}, every = 0) {
       running?.abort()
       const own = running = new AbortController(), start = Date.now()
       let pause = every
-      if (first && !['overview', 'checks', 'count'].includes(path)) waiting.add(own), announce('waiting')
+      if (first && !['overview', 'count'].includes(path)) waiting.add(own), announce('waiting')
       try {
         const data = await ask(path, request, own.signal), at = Date.now()
         if (own === running) setState({ data, asked: request, at })

@@ -29,13 +29,14 @@ export function duration(ms) {
   return s < 172800 ? `${Math.floor(s / 3600)} hours` : `${number(Math.floor(s / 86400))} days`
 }
 
+export const day = ms => new Date(ms).toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })
 export const clock = ms => new Date(ms).toTimeString().slice(0, 8)
 export const utc = ms => new Date(ms).toISOString().slice(0, 19) + 'Z'
 
 export function moment(ms) {
   const at = new Date(ms)
   if (at.toDateString() === new Date().toDateString()) return clock(ms)
-  return `${at.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })}, ${clock(ms).slice(0, 5)}`
+  return `${day(ms)}, ${clock(ms).slice(0, 5)}`
 }
 
 // quote returns a key as a word for bash or zsh. Keys have \xNN for bytes that cannot be shown.

@@ -1,7 +1,7 @@
 // Plots and sparklines for the data from /api/series.
-import { html, useLayoutEffect, useRef, useState } from './ui.js'
+import { Switch, html, useLayoutEffect, useRef, useState } from './ui.js'
 import { useEvent } from './data.js'
-import { clock } from './format.js'
+import { clock, day, moment } from './format.js'
 
 // color returns a token of style.css. A canvas cannot resolve light-dark() itself.
 function color(token) {
@@ -17,6 +17,37 @@ function ceiling(value) {
   const unit = 10 ** Math.floor(Math.log10(value / 3))
   return 3 * unit * [1, 1.5, 2, 3, 4, 5, 6, 8, 10].find(n => 3 * n * unit >= value * 0.999)
 }
+
+// axisTop returns the value that an axis must reach. That is the highest one, unless a few values are so far above
+// the rest that they would flatten the plot. Those are clipped.
+function axisTop(lines) {
+  const sorted = lines.map(values => values.filter(v => v != null).sort((a, b) => b - a))
+  const highest = Math.max(0, ...sorted.map(values => values[0] ?? 0))
+  const usual = Math.max(0, ...sorted.map(values => values[Math.max(3, Math.ceil(values.length / 50))] ?? 0))
+  return usual > 0 && highest > 5 * usual ? 2 * usual : highest
+}
+
+// drawClipped marks the values above the axis with an arrow. The highest are labeled first, as far as there is space.
+function drawClipped(u, { lines, format }, font) {
+  const { ctx, bbox } = u, px = devicePixelRatio, labeled = []
+  const clipped = lines.flatMap((line, n) => u.data[n + 1].flatMap((value, i) => value > u.scales.y.max ? [{ line, value, x: u.valToPos(u.data[0][i], 'x', true) }] : []))
+  ctx.save()
+  Object.assign(ctx, { font: '600 ' + font(px), lineWidth: 4 * px, lineJoin: 'round', strokeStyle: color('bg'), textAlign: 'left', textBaseline: 'middle' })
+  for (const { line, value, x } of clipped.sort((a, b) => b.value - a.value)) {
+    const width = ctx.measureText(format(value)).width + 8 * px, left = x - width > bbox.left ? x - width : x + 8 * px
+    if (labeled.some(other => Math.abs(other.x - x) < 8 * px)) continue
+    ctx.fillStyle = color(line.color)
+    ctx.fill(new Path2D(`M${x} ${bbox.top - 3 * px}l${4.5 * px} ${8 * px}h${-9 * px}z`))
+    if (labeled.some(other => left < other.left + other.width && other.left < left + width)) continue
+    ctx.strokeText(format(value), left, bbox.top + 9 * px)
+    ctx.fillText(format(value), left, bbox.top + 9 * px)
+    labeled.push({ x, left, width })
+  }
+  ctx.restore()
+}
+
+// Ranges chooses the time range of a page's plots. The names are those of timeRanges in series.go.
+export const Ranges = ({ value }) => html`<${Switch} name="range" value=${value} options=${[['15m', '15 min'], ['', '1 h'], ['6h', '6 h'], ['24h', '24 h'], ['7d', '7 days']]} />`
 
 // drawMarks draws changes of the leader, the newest first, and a limit.
 function drawMarks(u, { marks = [], limit, format }, font) {
@@ -45,6 +76,7 @@ function drawMarks(u, { marks = [], limit, format }, font) {
 }
 
 // Plot shows lines [{label, color, values}]. The legend has the newest values, or those under the cursor.
+// least is the lowest top of the axis. With unclipped, the axis includes all spikes.
 export function Plot(props) {
   const { title, plots, lines, format } = props
   const box = useRef(), plot = useRef(), newest = useRef(), [cursor, setCursor] = useState(null)
@@ -58,14 +90,14 @@ export function Plot(props) {
       cursor: { y: false, drag: { x: false }, sync: { key: 't' }, points: { size: 6 } },
       scales: {
         x: { range: (_, from, to) => to ? [Math.min(from, to - 24 * newest.current.plots.step), to] : [Date.now() - 120000, Date.now()] },
-        y: { range: (_, __, max) => [0, ceiling(Math.max(max, newest.current.limit ?? 0, props.least ?? 3))] },
+        y: { range: (u, _, max) => [0, ceiling(Math.max(props.unclipped ? max : axisTop(u.data.slice(1)), newest.current.limit ?? 0, props.least ?? 3))] },
       },
       axes: [
-        { ...axis, size: 24, space: 64, grid: { show: false }, incrs: [1, 2, 5, 10, 20, 30, 60, 120, 180, 360, 720].map(m => m * 60000), values: (_, times) => times.map(t => clock(t).slice(0, 5)) },
+        { ...axis, size: 24, space: 64, grid: { show: false }, incrs: [1, 2, 5, 10, 20, 30, 60, 120, 180, 360, 720, 1440, 2880, 4320].map(m => m * 60000), values: (_, times) => times.map(t => clock(t) === '00:00:00' ? day(t) : clock(t).slice(0, 5)) },
         { ...axis, size: 58, grid: { width: 1, stroke: () => color('line') }, splits: (_, __, ___, max) => [0, 1, 2, 3].map(i => i * max / 3), values: (_, all) => all.map(v => v ? format(v).replace(/(\.\d)0 |\.0 /, '$1 ') : '0') },
       ],
       series: [{}, ...lines.map(l => ({ stroke: () => color(l.color), width: 1.5, points: { show: false, size: 3, fill: () => color(l.color), filter: alone } }))],
-      hooks: { draw: [u => drawMarks(u, newest.current, font)], setCursor: [u => setCursor(u.cursor.idx)] },
+      hooks: { draw: [drawMarks, drawClipped].map(draw => u => draw(u, newest.current, font)), setCursor: [u => setCursor(u.cursor.idx)] },
     }, [[], ...lines.map(() => [])], element)
     const resized = new ResizeObserver(() => u.setSize(size()))
     resized.observe(element)
@@ -76,7 +108,7 @@ export function Plot(props) {
   }, [plots])
   useEvent('theme', () => plot.current.redraw())
   return html`<section><div class="heading"><h2>${title}</h2>
-    <span class="label">${plots.length ? cursor !== null && clock(plots.from + cursor * plots.step) : 'no values yet'}</span>
+    <span class="label">${plots.length ? cursor !== null && moment(plots.from + cursor * plots.step) : 'no values yet'}</span>
     <span class="legend">${lines.map(l => html`<span><i style=${{ background: `var(--${l.color})` }} />${l.label} <b>${format(l.values?.at(cursor ?? -1) ?? null)}</b></span>`)}</span></div>
     <div class="plot" ref=${box} role="img" aria-label=${title} /></section>`
 }
@@ -84,11 +116,11 @@ export function Plot(props) {
 // alone returns the indexes of values without a neighbor, which no line shows.
 const alone = (u, line) => u.data[line].flatMap((v, i, all) => v !== null && all[i - 1] == null && all[i + 1] == null ? [i] : [])
 
-// Sparkline has a dot at the last value. If its member is missing, the time since then is hatched.
-export function Sparkline({ values = [], missing }) {
-  const top = Math.max(...values) || 1, last = values.findLastIndex(v => v !== null)
-  const x = i => 100 * i / Math.max(values.length - 1, 1), point = i => `${x(i).toFixed(1)} ${(92 - 80 * values[i] / top).toFixed(1)}`
+// Sparkline has a dot at the last value. silent is the fraction of the time range, at its end, that is hatched.
+export function Sparkline({ values = [], silent }) {
+  const top = axisTop([values]) || 1, last = values.findLastIndex(v => v !== null)
+  const x = i => 100 * i / Math.max(values.length - 1, 1), point = i => `${x(i).toFixed(1)} ${(92 - 80 * Math.min(values[i] / top, 1.15)).toFixed(1)}`
   const line = values.map((v, i) => v === null ? '' : values[i - 1] == null ? `M${point(i)}h0` : `L${point(i)}`).join('')
   return html`<span class="sparkline" aria-hidden="true"><svg viewBox="0 0 100 100" preserveAspectRatio="none"><path d=${line} />
-    ${last >= 0 && !missing && html`<path class="now" d="M${point(last)}h0" />`}</svg>${missing && html`<i style=${{ left: Math.min(92, x(Math.max(last, 0))) + '%' }} />`}</span>`
+    ${last >= 0 && !silent && html`<path class="now" d="M${point(last)}h0" />`}</svg>${silent > 0 && html`<i style=${{ left: 'auto', width: 100 * Math.min(silent, 1) + '%' }} />`}</span>`
 }

@@ -12,8 +12,12 @@ const symbols = {
   ok: ['Healthy', disc, 'm6 10.2 2.8 2.8 5.2-5.6'],
   warn: ['Warning', 'M10 1 19.8 18.5H.2z', 'M10 7.5v4.3m0 3.3v.1'],
   bad: ['Critical', 'M6.2 1h7.6L19 6.2v7.6L13.8 19H6.2L1 13.8V6.2z', 'm7 7 6 6m0-6-6 6'],
-  none: ['No response', disc, ''],
+  info: ['Note', disc, 'M10 9.5v5m0-8.6v.1'],
+  none: ['Unknown', disc, ''],
 }
+
+// needsAction is false for a problem that is over, or that is only worth knowing.
+export const needsAction = problem => problem.level !== 'info'
 
 export function Status({ level }) {
   const [word, shape, sign] = symbols[level]
@@ -115,7 +119,7 @@ export function Failure({ error, lacks = 'support this', command, children }) {
   const { session, overview } = useApp()
   const retry = html`<button class="link" type="button" onClick=${refresh}>Try again</button>`
   if (!error) return null
-  const statusCommand = overview.data ? etcdctl('endpoint status -w table --endpoints', [overview.data.members.map(m => m.url).join()]) : 'etcdctl endpoint status'
+  const statusCommand = overview.data ? etcdctl('cluster status --endpoints', [overview.data.members.map(m => m.url).filter(Boolean).join()]) : 'etcdctl cluster status'
   switch (error.kind) {
     case 'needs-keelson': return html`<${Notice} title="etcd does not ${lacks}." command=${command}>${children}<//>`
     case 'off': return html`<${Notice} title="Not available.">The member reports: ${error.message}.<//>`

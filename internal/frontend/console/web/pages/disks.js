@@ -1,7 +1,8 @@
-// The Disks page shows whether the members' files are intact and encrypted.
-import { Failure, Header, Notice, Section, Table, Time, html } from '../ui.js'
-import { useData } from '../data.js'
-import { NONE, bytes, duration, number, orNone, plural } from '../format.js'
+// The Disks page shows the members' free space, and whether their files are intact and encrypted.
+import { Bar, Failure, Header, Notice, Section, Table, Time, html } from '../ui.js'
+import { link, useApp, useData } from '../data.js'
+import { NONE, bytes, duration, latency, number, orNone, percent, plural } from '../format.js'
+import { MemberLink } from './member.js'
 
 export default { title: 'Disks', place: 31, hotkey: 'd', View }
 
@@ -12,17 +13,39 @@ const Members = ({ rows, columns }) => html`<${Table} rows=${rows} look=${m => m
   { title: 'Member', width: 9, cell: m => html`<b>${m.name}</b>` },
   ...columns.map((c, i) => ({ ...c, cell: m => !m.error ? c.cell(m.answer) : i ? NONE : m.error.kind === 'needs-keelson' ? 'Runs etcd' : 'No response' }))]} />`
 
+function FreeSpace({ o }) {
+  const known = m => m.resources?.disk_bytes > 0, used = m => m.resources.disk_bytes - (m.resources.disk_free_bytes ?? 0)
+  return o?.members.some(known) && html`<${Section} title="Space" note="the file system that holds each data directory"><${Table} rows=${o.members} look=${m => !m.reported && 'stale'} columns=${[
+    { title: 'Member', width: 9, cell: m => html`<${MemberLink} of=${m} />` },
+    { title: 'Free', look: 'num', cell: m => known(m) ? bytes(m.resources.disk_free_bytes) : NONE },
+    { title: 'Size', look: 'num wide t2', cell: m => orNone(m.resources?.disk_bytes, bytes) },
+    { title: 'Used', look: 'num t2', cell: m => known(m) ? percent(used(m), m.resources.disk_bytes) : NONE },
+    { look: 'wide', cell: m => known(m) && html`<${Bar} value=${used(m)} of=${m.resources.disk_bytes} />` },
+    { title: 'Database', look: 'num wide t2', cell: m => orNone(m.disk, bytes) },
+    { title: 'Sync p99', look: 'num t2', cell: m => orNone(m.resources?.sync_p99_us / 1e6, latency) }]} /><//>`
+}
+
 function View() {
   const scrub = useData('status', { method: 'ScrubStatus' }, 5000), encryption = useData('status', { method: 'EncryptionStatus' }, 10000), error = scrub.error ?? encryption.error
-  if (!scrub.data || !encryption.data) return html`<${Header} name="Disks" sentence=${error && 'The disk status is unavailable.'} /><${Failure} error=${error} lacks="check or encrypt its files" />`
+  const { overview: { data: o }, problems } = useApp(), worst = problems.find(p => p.kind.startsWith('disk_'))
+  if (!scrub.data || !encryption.data) return html`<${Header} name="Disks" level=${worst?.level} sentence=${worst?.sentence ?? (error && 'The state of the files is unavailable.')} />
+    <${FreeSpace} o=${o} /><${Failure} error=${error} lacks="check or encrypt its files" />`
   const damage = scrub.data.flatMap(m => m.answer?.damage?.map(d => ({ ...d, member: m.name })) ?? []).sort((a, b) => b.unix_ms - a.unix_ms)
   const open = damage.filter(d => !d.repair).length, differs = scrub.data.some(m => m.answer?.different)
   const encrypted = encryption.data.filter(m => m.answer?.state === ENCRYPTED).length, used = encryption.data.some(m => m.answer?.state)
+  const unchecked = scrub.data.filter(m => !m.answer?.complete_unix_ms).map(m => m.name)
+  const [level, sentence] = worst ? [worst.level, worst.sentence]
+    : differs ? ['warn', 'The members do not have the same data.']
+    : open ? ['warn', `Damage in ${plural(open, 'place')} has not been repaired.`]
+    : unchecked.length === scrub.data.length ? ['none', 'The files have not been checked yet.']
+    : unchecked.length ? ['none', `There is no complete check of the files on ${new Intl.ListFormat('en-GB').format(unchecked)}.`]
+    : ['ok', 'All files have been checked, and no damage remains.']
   return html`
-    <${Header} name="Disks" level=${open || differs ? 'warn' : 'ok'}
-      sentence=${differs ? 'The members do not have the same data.' : open ? `Damage in ${plural(open, 'place')} has not been repaired.` : 'No unrepaired damage has been found.'}>
+    <${Header} name="Disks" level=${level} sentence=${sentence}>
+      ${worst && html`<a href=${link('alarms')}>What to do</a>. `}
       ${encrypted === encryption.data.length ? 'All files are encrypted.' : used ? `Files are known to be encrypted on ${encrypted} of ${plural(encryption.data.length, 'member')}.` : 'The files are not encrypted.'}<//>
     <${Failure} error=${error} />
+    <${FreeSpace} o=${o} />
     <${Section} title="Checks" note="members periodically verify their files and compare their data"><${Members} rows=${scrub.data} columns=${[
       { title: 'Last full scan', cell: s => s.reading ? `Scanning, ${number(s.percent)} %` : s.complete_unix_ms ? html`<${Time} at=${s.complete_unix_ms} />` : 'Not yet' },
       { title: 'Next scan', look: 'wide t2', cell: s => html`<${Time} at=${s.next_unix_ms} />` },
