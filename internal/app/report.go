@@ -72,7 +72,7 @@ func (m *Member) Report(ctx context.Context) *keelsonv1.MemberReport {
 	state, sizes := m.replica.State(), m.Server.Log().Stats()
 	out := &keelsonv1.MemberReport{
 		MemberId:                 uint64(m.ID()),
-		Version:                  config.Version,
+		Version:                  config.KeelsonVersion,
 		UptimeMs:                 m.out.Clock.Now().Sub(r.started).Milliseconds(),
 		Starting:                 !isClosed(m.Ready()) || m.awaitsAdmission(),
 		Leader:                   uint64(state.Leader),
