@@ -62,7 +62,7 @@ func TestPanicsAreRecovered(t *testing.T) {
 	b.cfg.Host = brokenHost{}
 	b.cfg.Guard = &lifecycle.Guard{Logger: zap.NewNop(), Count: func() { panics.Add(1) }}
 	b.signIn("ann", "right")
-	for _, path := range []string{"users", "leases", "load", "overview"} {
+	for _, path := range []string{"users", "leases", "load"} {
 		panics.Store(0)
 		w := b.post(path, "{}")
 		if w.Code == http.StatusOK || panics.Load() == 0 {

@@ -203,7 +203,7 @@ func (o *overview) recentEvents(members histories) []clusterEvent {
 		case e.Kind == keelsonv1.Event_ALARM_DISARMED:
 			h.Text = "The " + printable(e.Alarm) + " alarm was disarmed."
 		case e.Kind != keelsonv1.Event_LEADER:
-			continue // a start, or a kind added in a later release
+			continue // STARTED, or a kind added in a later release
 		case e.MemberId == 0:
 			h.Text = "The leader was lost."
 		case leader == 0 || leader == e.MemberId:

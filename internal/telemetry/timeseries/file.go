@@ -18,7 +18,7 @@ import (
 
 const (
 	fileMagic = "KEELSER1"
-	// maxFileBytes leaves room for the series of later versions. A longer file is ignored.
+	// maxFileBytes allows for the additional series of later versions. A longer file is ignored.
 	maxFileBytes = 1 << 20
 	// minFreeBytes is the free space below which nothing is saved, because the member's data needs it more.
 	minFreeBytes = 64 << 20

@@ -46,7 +46,7 @@ function drawClipped(u, { lines, format }, font) {
   ctx.restore()
 }
 
-// Ranges chooses the time range of a page's plots. The names are those of timeRanges in series.go.
+// Ranges chooses the time range of a page's plots. The values are the keys of timeRanges in series.go.
 export const Ranges = ({ value }) => html`<${Switch} name="range" value=${value} options=${[['15m', '15 min'], ['', '1 h'], ['6h', '6 h'], ['24h', '24 h'], ['7d', '7 days']]} />`
 
 // drawMarks draws changes of the leader, the newest first, and a limit.
