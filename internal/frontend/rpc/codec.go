@@ -98,5 +98,6 @@ func (c Codec) marshal(m proto.Message) (mem.BufferSlice, error) {
 
 // isOperations reports whether m is a request or response of keelson.v1.Operations.
 func isOperations(m proto.Message) bool {
-	return m.ProtoReflect().Descriptor().ParentFile() == keelsonv1.File_api_keelson_v1_operations_proto
+	file := m.ProtoReflect().Descriptor().ParentFile()
+	return file.Package() == keelsonv1.File_api_keelson_v1_operations_proto.Package()
 }
