@@ -3,6 +3,7 @@
 //	recover.go   files -> stores, as they were when the member stopped
 //	member.go    stores -> replica, server, services; Start and Stop
 //	node.go      services -> listeners
+//	clients.go   the client URLs, before and after the member is ready
 //	process.go   command line -> member -> exit code
 //
 // A member describes itself for a survey in report.go, with problems.go and resources.go.

@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
-	"os"
 	"time"
 )
 
@@ -44,7 +43,9 @@ func (f *Front) awaitGRPC(c net.Conn) bool {
 		return false
 	}
 	err := <-read
-	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+	netErr, isNet := errors.AsType[net.Error](err)
+	interrupted := isNet && netErr.Timeout()
+	if err != nil && !interrupted {
 		return false
 	}
 	return raw.SetReadDeadline(time.Time{}) == nil

@@ -4,7 +4,7 @@
 // NewClientHandler and NewMetricsHandler return the handlers. Their bodies, status codes and headers
 // match etcd's, because probes and scripts depend on them. Listen opens the listener for a URL. Serve
 // runs a Front on it, which detects each connection's protocol, performs the TLS handshake, and hands
-// the connection to the gRPC or HTTP server.
+// the connection to the gRPC or HTTP server. Until the member is ready, gRPC connections wait there (await.go).
 //
 // A Front charges each client connection to the memory budget (account.go), and lets the budget find the requests
 // that wait for their client without progress (progress.go). With a budget, package grpcserver serves all HTTP/2

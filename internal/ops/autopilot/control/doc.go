@@ -6,5 +6,5 @@
 //
 // Every request is a POST. Credentials are a client certificate or HTTP basic authentication. A response with status
 // 200 has the JSON form of the request's result, and any other response has the JSON form of an Error. A member
-// without --peers responds with 404 and no such body.
+// without --peers serves only SurveyPath, and otherwise responds with 404 and no such body.
 package control
