@@ -115,6 +115,15 @@ func (c *webConsole) serveRelay(w http.ResponseWriter, r *http.Request, from mem
 	}
 }
 
+// Relay implements rpc.Operations.
+func (c *webConsole) Relay(ctx context.Context, r *keelsonv1.RelayRequest) (*keelsonv1.RelayResponse, error) {
+	who, err := c.callers.Known(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return c.host.Relay(ctx, who, r)
+}
+
 // ConsoleCode implements rpc.Operations.
 func (c *webConsole) ConsoleCode(
 	ctx context.Context,

@@ -81,7 +81,7 @@ func (x EncryptionStatusResponse_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EncryptionStatusResponse_State.Descriptor instead.
 func (EncryptionStatusResponse_State) EnumDescriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{1, 0}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{3, 0}
 }
 
 type Event_Kind int32
@@ -142,7 +142,143 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{15, 0}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{17, 0}
+}
+
+type RelayRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// member_id is the member that serves the call. It may be the member that relays it.
+	MemberId uint64 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	// method is a full name such as /keelson.v1.Operations/Top. These methods can be relayed: Series,
+	// Top, Slow, Admission and the Operations methods that end in Status, as well as etcd's
+	// Status, MoveLeader and LeaseLeases.
+	Method string `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
+	// request is the encoded request of that method, of at most 32 KiB.
+	Request       []byte `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RelayRequest) Reset() {
+	*x = RelayRequest{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RelayRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RelayRequest) ProtoMessage() {}
+
+func (x *RelayRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RelayRequest.ProtoReflect.Descriptor instead.
+func (*RelayRequest) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *RelayRequest) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *RelayRequest) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *RelayRequest) GetRequest() []byte {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+type RelayResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// code and error are the gRPC status of the relayed call. The code is Unavailable if the other
+	// member cannot be reached, and Unimplemented if it runs etcd.
+	Code  uint32 `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
+	Error string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	// response is the encoded response if the code is 0.
+	Response      []byte                 `protobuf:"bytes,3,opt,name=response,proto3" json:"response,omitempty"`
+	Trailer       []*RelayResponse_Field `protobuf:"bytes,4,rep,name=trailer,proto3" json:"trailer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RelayResponse) Reset() {
+	*x = RelayResponse{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RelayResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RelayResponse) ProtoMessage() {}
+
+func (x *RelayResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RelayResponse.ProtoReflect.Descriptor instead.
+func (*RelayResponse) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RelayResponse) GetCode() uint32 {
+	if x != nil {
+		return x.Code
+	}
+	return 0
+}
+
+func (x *RelayResponse) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *RelayResponse) GetResponse() []byte {
+	if x != nil {
+		return x.Response
+	}
+	return nil
+}
+
+func (x *RelayResponse) GetTrailer() []*RelayResponse_Field {
+	if x != nil {
+		return x.Trailer
+	}
+	return nil
 }
 
 type EncryptionStatusRequest struct {
@@ -153,7 +289,7 @@ type EncryptionStatusRequest struct {
 
 func (x *EncryptionStatusRequest) Reset() {
 	*x = EncryptionStatusRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[0]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -165,7 +301,7 @@ func (x *EncryptionStatusRequest) String() string {
 func (*EncryptionStatusRequest) ProtoMessage() {}
 
 func (x *EncryptionStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[0]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -178,7 +314,7 @@ func (x *EncryptionStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncryptionStatusRequest.ProtoReflect.Descriptor instead.
 func (*EncryptionStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{0}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{2}
 }
 
 type EncryptionStatusResponse struct {
@@ -208,7 +344,7 @@ type EncryptionStatusResponse struct {
 
 func (x *EncryptionStatusResponse) Reset() {
 	*x = EncryptionStatusResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[1]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -220,7 +356,7 @@ func (x *EncryptionStatusResponse) String() string {
 func (*EncryptionStatusResponse) ProtoMessage() {}
 
 func (x *EncryptionStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[1]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -233,7 +369,7 @@ func (x *EncryptionStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncryptionStatusResponse.ProtoReflect.Descriptor instead.
 func (*EncryptionStatusResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{1}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *EncryptionStatusResponse) GetMemberId() uint64 {
@@ -321,7 +457,7 @@ type RotateKeysRequest struct {
 
 func (x *RotateKeysRequest) Reset() {
 	*x = RotateKeysRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[2]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -333,7 +469,7 @@ func (x *RotateKeysRequest) String() string {
 func (*RotateKeysRequest) ProtoMessage() {}
 
 func (x *RotateKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[2]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -346,7 +482,7 @@ func (x *RotateKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateKeysRequest.ProtoReflect.Descriptor instead.
 func (*RotateKeysRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{2}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{4}
 }
 
 type RotateKeysResponse struct {
@@ -360,7 +496,7 @@ type RotateKeysResponse struct {
 
 func (x *RotateKeysResponse) Reset() {
 	*x = RotateKeysResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[3]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -372,7 +508,7 @@ func (x *RotateKeysResponse) String() string {
 func (*RotateKeysResponse) ProtoMessage() {}
 
 func (x *RotateKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[3]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -385,7 +521,7 @@ func (x *RotateKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateKeysResponse.ProtoReflect.Descriptor instead.
 func (*RotateKeysResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{3}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RotateKeysResponse) GetMemberId() uint64 {
@@ -414,7 +550,7 @@ type RevisionAtRequest struct {
 
 func (x *RevisionAtRequest) Reset() {
 	*x = RevisionAtRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[4]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -426,7 +562,7 @@ func (x *RevisionAtRequest) String() string {
 func (*RevisionAtRequest) ProtoMessage() {}
 
 func (x *RevisionAtRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[4]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -439,7 +575,7 @@ func (x *RevisionAtRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionAtRequest.ProtoReflect.Descriptor instead.
 func (*RevisionAtRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{4}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RevisionAtRequest) GetUnixMs() int64 {
@@ -474,7 +610,7 @@ type RevisionAtResponse struct {
 
 func (x *RevisionAtResponse) Reset() {
 	*x = RevisionAtResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[5]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -486,7 +622,7 @@ func (x *RevisionAtResponse) String() string {
 func (*RevisionAtResponse) ProtoMessage() {}
 
 func (x *RevisionAtResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[5]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -499,7 +635,7 @@ func (x *RevisionAtResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevisionAtResponse.ProtoReflect.Descriptor instead.
 func (*RevisionAtResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{5}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RevisionAtResponse) GetRevision() int64 {
@@ -548,7 +684,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[6]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -560,7 +696,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[6]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -573,7 +709,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{6}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HistoryRequest) GetKey() []byte {
@@ -603,7 +739,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[7]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -615,7 +751,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[7]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -628,7 +764,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{7}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HistoryResponse) GetRevision() int64 {
@@ -657,7 +793,7 @@ type KeyVersion struct {
 
 func (x *KeyVersion) Reset() {
 	*x = KeyVersion{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[8]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -669,7 +805,7 @@ func (x *KeyVersion) String() string {
 func (*KeyVersion) ProtoMessage() {}
 
 func (x *KeyVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[8]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -682,7 +818,7 @@ func (x *KeyVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyVersion.ProtoReflect.Descriptor instead.
 func (*KeyVersion) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{8}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *KeyVersion) GetRevision() int64 {
@@ -723,7 +859,7 @@ type SearchKeysRequest struct {
 
 func (x *SearchKeysRequest) Reset() {
 	*x = SearchKeysRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -735,7 +871,7 @@ func (x *SearchKeysRequest) String() string {
 func (*SearchKeysRequest) ProtoMessage() {}
 
 func (x *SearchKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -748,7 +884,7 @@ func (x *SearchKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchKeysRequest.ProtoReflect.Descriptor instead.
 func (*SearchKeysRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{9}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SearchKeysRequest) GetKey() []byte {
@@ -799,7 +935,7 @@ type SearchKeysResponse struct {
 
 func (x *SearchKeysResponse) Reset() {
 	*x = SearchKeysResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -811,7 +947,7 @@ func (x *SearchKeysResponse) String() string {
 func (*SearchKeysResponse) ProtoMessage() {}
 
 func (x *SearchKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -824,7 +960,7 @@ func (x *SearchKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchKeysResponse.ProtoReflect.Descriptor instead.
 func (*SearchKeysResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{10}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SearchKeysResponse) GetKeys() []*FoundKey {
@@ -852,7 +988,7 @@ type FoundKey struct {
 
 func (x *FoundKey) Reset() {
 	*x = FoundKey{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -864,7 +1000,7 @@ func (x *FoundKey) String() string {
 func (*FoundKey) ProtoMessage() {}
 
 func (x *FoundKey) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -877,7 +1013,7 @@ func (x *FoundKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundKey.ProtoReflect.Descriptor instead.
 func (*FoundKey) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{11}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FoundKey) GetKey() []byte {
@@ -915,7 +1051,7 @@ type SeriesRequest struct {
 
 func (x *SeriesRequest) Reset() {
 	*x = SeriesRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +1063,7 @@ func (x *SeriesRequest) String() string {
 func (*SeriesRequest) ProtoMessage() {}
 
 func (x *SeriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1076,7 @@ func (x *SeriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeriesRequest.ProtoReflect.Descriptor instead.
 func (*SeriesRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{12}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SeriesRequest) GetNames() []string {
@@ -980,7 +1116,7 @@ type SeriesResponse struct {
 
 func (x *SeriesResponse) Reset() {
 	*x = SeriesResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -992,7 +1128,7 @@ func (x *SeriesResponse) String() string {
 func (*SeriesResponse) ProtoMessage() {}
 
 func (x *SeriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1005,7 +1141,7 @@ func (x *SeriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeriesResponse.ProtoReflect.Descriptor instead.
 func (*SeriesResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{13}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SeriesResponse) GetMemberId() uint64 {
@@ -1061,7 +1197,7 @@ type TimeSeries struct {
 
 func (x *TimeSeries) Reset() {
 	*x = TimeSeries{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1073,7 +1209,7 @@ func (x *TimeSeries) String() string {
 func (*TimeSeries) ProtoMessage() {}
 
 func (x *TimeSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1086,7 +1222,7 @@ func (x *TimeSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeSeries.ProtoReflect.Descriptor instead.
 func (*TimeSeries) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{14}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TimeSeries) GetName() string {
@@ -1118,7 +1254,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1130,7 +1266,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1143,7 +1279,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{15}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Event) GetUnixMs() int64 {
@@ -1182,7 +1318,7 @@ type ConsoleCodeRequest struct {
 
 func (x *ConsoleCodeRequest) Reset() {
 	*x = ConsoleCodeRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1194,7 +1330,7 @@ func (x *ConsoleCodeRequest) String() string {
 func (*ConsoleCodeRequest) ProtoMessage() {}
 
 func (x *ConsoleCodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1207,7 +1343,7 @@ func (x *ConsoleCodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleCodeRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleCodeRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{16}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{18}
 }
 
 type ConsoleCodeResponse struct {
@@ -1222,7 +1358,7 @@ type ConsoleCodeResponse struct {
 
 func (x *ConsoleCodeResponse) Reset() {
 	*x = ConsoleCodeResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1234,7 +1370,7 @@ func (x *ConsoleCodeResponse) String() string {
 func (*ConsoleCodeResponse) ProtoMessage() {}
 
 func (x *ConsoleCodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1247,7 +1383,7 @@ func (x *ConsoleCodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleCodeResponse.ProtoReflect.Descriptor instead.
 func (*ConsoleCodeResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{17}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ConsoleCodeResponse) GetCode() string {
@@ -1272,7 +1408,7 @@ type BackupStatusRequest struct {
 
 func (x *BackupStatusRequest) Reset() {
 	*x = BackupStatusRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1420,7 @@ func (x *BackupStatusRequest) String() string {
 func (*BackupStatusRequest) ProtoMessage() {}
 
 func (x *BackupStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1297,7 +1433,7 @@ func (x *BackupStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatusRequest.ProtoReflect.Descriptor instead.
 func (*BackupStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{18}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{20}
 }
 
 type BackupStatusResponse struct {
@@ -1355,7 +1491,7 @@ type BackupStatusResponse struct {
 
 func (x *BackupStatusResponse) Reset() {
 	*x = BackupStatusResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1503,7 @@ func (x *BackupStatusResponse) String() string {
 func (*BackupStatusResponse) ProtoMessage() {}
 
 func (x *BackupStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1516,7 @@ func (x *BackupStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatusResponse.ProtoReflect.Descriptor instead.
 func (*BackupStatusResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{19}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BackupStatusResponse) GetMemberId() uint64 {
@@ -1569,7 +1705,7 @@ type BackupGap struct {
 
 func (x *BackupGap) Reset() {
 	*x = BackupGap{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1581,7 +1717,7 @@ func (x *BackupGap) String() string {
 func (*BackupGap) ProtoMessage() {}
 
 func (x *BackupGap) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1594,7 +1730,7 @@ func (x *BackupGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupGap.ProtoReflect.Descriptor instead.
 func (*BackupGap) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{20}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BackupGap) GetFromUnixMs() int64 {
@@ -1624,7 +1760,7 @@ type BackupNowRequest struct {
 
 func (x *BackupNowRequest) Reset() {
 	*x = BackupNowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1636,7 +1772,7 @@ func (x *BackupNowRequest) String() string {
 func (*BackupNowRequest) ProtoMessage() {}
 
 func (x *BackupNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1649,7 +1785,7 @@ func (x *BackupNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupNowRequest.ProtoReflect.Descriptor instead.
 func (*BackupNowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{21}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BackupNowRequest) GetWait() bool {
@@ -1678,7 +1814,7 @@ type BackupNowResponse struct {
 
 func (x *BackupNowResponse) Reset() {
 	*x = BackupNowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1690,7 +1826,7 @@ func (x *BackupNowResponse) String() string {
 func (*BackupNowResponse) ProtoMessage() {}
 
 func (x *BackupNowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1703,7 +1839,7 @@ func (x *BackupNowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupNowResponse.ProtoReflect.Descriptor instead.
 func (*BackupNowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{22}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BackupNowResponse) GetMemberId() uint64 {
@@ -1735,7 +1871,7 @@ type BackupCheckRequest struct {
 
 func (x *BackupCheckRequest) Reset() {
 	*x = BackupCheckRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1883,7 @@ func (x *BackupCheckRequest) String() string {
 func (*BackupCheckRequest) ProtoMessage() {}
 
 func (x *BackupCheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1896,7 @@ func (x *BackupCheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCheckRequest.ProtoReflect.Descriptor instead.
 func (*BackupCheckRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{23}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{25}
 }
 
 type BackupCheckResponse struct {
@@ -1775,7 +1911,7 @@ type BackupCheckResponse struct {
 
 func (x *BackupCheckResponse) Reset() {
 	*x = BackupCheckResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1787,7 +1923,7 @@ func (x *BackupCheckResponse) String() string {
 func (*BackupCheckResponse) ProtoMessage() {}
 
 func (x *BackupCheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1800,7 +1936,7 @@ func (x *BackupCheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCheckResponse.ProtoReflect.Descriptor instead.
 func (*BackupCheckResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{24}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BackupCheckResponse) GetMemberId() uint64 {
@@ -1834,7 +1970,7 @@ type BackupObjectsRequest struct {
 
 func (x *BackupObjectsRequest) Reset() {
 	*x = BackupObjectsRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1846,7 +1982,7 @@ func (x *BackupObjectsRequest) String() string {
 func (*BackupObjectsRequest) ProtoMessage() {}
 
 func (x *BackupObjectsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1859,7 +1995,7 @@ func (x *BackupObjectsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupObjectsRequest.ProtoReflect.Descriptor instead.
 func (*BackupObjectsRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{25}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *BackupObjectsRequest) GetPrefix() string {
@@ -1879,7 +2015,7 @@ type BackupObjectsResponse struct {
 
 func (x *BackupObjectsResponse) Reset() {
 	*x = BackupObjectsResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +2027,7 @@ func (x *BackupObjectsResponse) String() string {
 func (*BackupObjectsResponse) ProtoMessage() {}
 
 func (x *BackupObjectsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1904,7 +2040,7 @@ func (x *BackupObjectsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupObjectsResponse.ProtoReflect.Descriptor instead.
 func (*BackupObjectsResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{26}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BackupObjectsResponse) GetObjects() []*BackupObject {
@@ -1924,7 +2060,7 @@ type BackupObject struct {
 
 func (x *BackupObject) Reset() {
 	*x = BackupObject{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1936,7 +2072,7 @@ func (x *BackupObject) String() string {
 func (*BackupObject) ProtoMessage() {}
 
 func (x *BackupObject) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1949,7 +2085,7 @@ func (x *BackupObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupObject.ProtoReflect.Descriptor instead.
 func (*BackupObject) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{27}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BackupObject) GetName() string {
@@ -1976,7 +2112,7 @@ type BackupReadRequest struct {
 
 func (x *BackupReadRequest) Reset() {
 	*x = BackupReadRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2124,7 @@ func (x *BackupReadRequest) String() string {
 func (*BackupReadRequest) ProtoMessage() {}
 
 func (x *BackupReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2137,7 @@ func (x *BackupReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReadRequest.ProtoReflect.Descriptor instead.
 func (*BackupReadRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{28}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BackupReadRequest) GetName() string {
@@ -2021,7 +2157,7 @@ type BackupReadResponse struct {
 
 func (x *BackupReadResponse) Reset() {
 	*x = BackupReadResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2033,7 +2169,7 @@ func (x *BackupReadResponse) String() string {
 func (*BackupReadResponse) ProtoMessage() {}
 
 func (x *BackupReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2046,7 +2182,7 @@ func (x *BackupReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReadResponse.ProtoReflect.Descriptor instead.
 func (*BackupReadResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{29}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BackupReadResponse) GetData() []byte {
@@ -2064,7 +2200,7 @@ type ScrubStatusRequest struct {
 
 func (x *ScrubStatusRequest) Reset() {
 	*x = ScrubStatusRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2076,7 +2212,7 @@ func (x *ScrubStatusRequest) String() string {
 func (*ScrubStatusRequest) ProtoMessage() {}
 
 func (x *ScrubStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2089,7 +2225,7 @@ func (x *ScrubStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatusRequest.ProtoReflect.Descriptor instead.
 func (*ScrubStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{30}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{32}
 }
 
 type ScrubStatusResponse struct {
@@ -2116,7 +2252,7 @@ type ScrubStatusResponse struct {
 
 func (x *ScrubStatusResponse) Reset() {
 	*x = ScrubStatusResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2264,7 @@ func (x *ScrubStatusResponse) String() string {
 func (*ScrubStatusResponse) ProtoMessage() {}
 
 func (x *ScrubStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2277,7 @@ func (x *ScrubStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatusResponse.ProtoReflect.Descriptor instead.
 func (*ScrubStatusResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{31}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ScrubStatusResponse) GetMemberId() uint64 {
@@ -2222,7 +2358,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2234,7 +2370,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2247,7 +2383,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{32}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Damage) GetUnixMs() int64 {
@@ -2293,7 +2429,7 @@ type ScrubNowRequest struct {
 
 func (x *ScrubNowRequest) Reset() {
 	*x = ScrubNowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2305,7 +2441,7 @@ func (x *ScrubNowRequest) String() string {
 func (*ScrubNowRequest) ProtoMessage() {}
 
 func (x *ScrubNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2318,7 +2454,7 @@ func (x *ScrubNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNowRequest.ProtoReflect.Descriptor instead.
 func (*ScrubNowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{33}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{35}
 }
 
 type ScrubNowResponse struct {
@@ -2330,7 +2466,7 @@ type ScrubNowResponse struct {
 
 func (x *ScrubNowResponse) Reset() {
 	*x = ScrubNowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2342,7 +2478,7 @@ func (x *ScrubNowResponse) String() string {
 func (*ScrubNowResponse) ProtoMessage() {}
 
 func (x *ScrubNowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2355,7 +2491,7 @@ func (x *ScrubNowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNowResponse.ProtoReflect.Descriptor instead.
 func (*ScrubNowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{34}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ScrubNowResponse) GetMemberId() uint64 {
@@ -2373,7 +2509,7 @@ type AdmissionRequest struct {
 
 func (x *AdmissionRequest) Reset() {
 	*x = AdmissionRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2385,7 +2521,7 @@ func (x *AdmissionRequest) String() string {
 func (*AdmissionRequest) ProtoMessage() {}
 
 func (x *AdmissionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2398,7 +2534,7 @@ func (x *AdmissionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionRequest.ProtoReflect.Descriptor instead.
 func (*AdmissionRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{35}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{37}
 }
 
 type AdmissionResponse struct {
@@ -2423,7 +2559,7 @@ type AdmissionResponse struct {
 
 func (x *AdmissionResponse) Reset() {
 	*x = AdmissionResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2435,7 +2571,7 @@ func (x *AdmissionResponse) String() string {
 func (*AdmissionResponse) ProtoMessage() {}
 
 func (x *AdmissionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2584,7 @@ func (x *AdmissionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionResponse.ProtoReflect.Descriptor instead.
 func (*AdmissionResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{36}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AdmissionResponse) GetMemberId() uint64 {
@@ -2528,7 +2664,7 @@ type AdmissionLane struct {
 
 func (x *AdmissionLane) Reset() {
 	*x = AdmissionLane{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2540,7 +2676,7 @@ func (x *AdmissionLane) String() string {
 func (*AdmissionLane) ProtoMessage() {}
 
 func (x *AdmissionLane) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2553,7 +2689,7 @@ func (x *AdmissionLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionLane.ProtoReflect.Descriptor instead.
 func (*AdmissionLane) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{37}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AdmissionLane) GetName() string {
@@ -2605,7 +2741,7 @@ type AdmissionClient struct {
 
 func (x *AdmissionClient) Reset() {
 	*x = AdmissionClient{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2617,7 +2753,7 @@ func (x *AdmissionClient) String() string {
 func (*AdmissionClient) ProtoMessage() {}
 
 func (x *AdmissionClient) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2630,7 +2766,7 @@ func (x *AdmissionClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionClient.ProtoReflect.Descriptor instead.
 func (*AdmissionClient) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{38}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *AdmissionClient) GetName() string {
@@ -2699,7 +2835,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2711,7 +2847,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2724,7 +2860,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{39}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Refusal) GetUnixMs() int64 {
@@ -2791,7 +2927,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2803,7 +2939,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2816,7 +2952,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{40}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Limit) GetName() string {
@@ -2912,7 +3048,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2924,7 +3060,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2937,7 +3073,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{41}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UsageRequest) GetPrefix() []byte {
@@ -3014,7 +3150,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3026,7 +3162,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3039,7 +3175,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{42}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UsageResponse) GetMemberId() uint64 {
@@ -3150,7 +3286,7 @@ type UsageGroup struct {
 
 func (x *UsageGroup) Reset() {
 	*x = UsageGroup{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3162,7 +3298,7 @@ func (x *UsageGroup) String() string {
 func (*UsageGroup) ProtoMessage() {}
 
 func (x *UsageGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3175,7 +3311,7 @@ func (x *UsageGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageGroup.ProtoReflect.Descriptor instead.
 func (*UsageGroup) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{43}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UsageGroup) GetName() string {
@@ -3238,7 +3374,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3250,7 +3386,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3263,7 +3399,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{44}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TopRequest) GetLimit() int32 {
@@ -3298,7 +3434,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3310,7 +3446,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3323,7 +3459,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{45}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *TopResponse) GetMemberId() uint64 {
@@ -3439,7 +3575,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3451,7 +3587,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3464,7 +3600,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{46}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Work) GetName() string {
@@ -3617,7 +3753,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[47]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3629,7 +3765,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[47]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3642,7 +3778,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{47}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SlowRequest) GetLimit() int32 {
@@ -3664,7 +3800,7 @@ type SlowResponse struct {
 
 func (x *SlowResponse) Reset() {
 	*x = SlowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[48]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +3812,7 @@ func (x *SlowResponse) String() string {
 func (*SlowResponse) ProtoMessage() {}
 
 func (x *SlowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[48]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +3825,7 @@ func (x *SlowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowResponse.ProtoReflect.Descriptor instead.
 func (*SlowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{48}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SlowResponse) GetMemberId() uint64 {
@@ -3742,7 +3878,7 @@ type SlowCall struct {
 
 func (x *SlowCall) Reset() {
 	*x = SlowCall{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[49]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3754,7 +3890,7 @@ func (x *SlowCall) String() string {
 func (*SlowCall) ProtoMessage() {}
 
 func (x *SlowCall) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[49]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3767,7 +3903,7 @@ func (x *SlowCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowCall.ProtoReflect.Descriptor instead.
 func (*SlowCall) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{49}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SlowCall) GetUnixMs() int64 {
@@ -3854,12 +3990,76 @@ func (x *SlowCall) GetKeys() int64 {
 	return 0
 }
 
+type RelayResponse_Field struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RelayResponse_Field) Reset() {
+	*x = RelayResponse_Field{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RelayResponse_Field) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RelayResponse_Field) ProtoMessage() {}
+
+func (x *RelayResponse_Field) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RelayResponse_Field.ProtoReflect.Descriptor instead.
+func (*RelayResponse_Field) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{1, 0}
+}
+
+func (x *RelayResponse_Field) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *RelayResponse_Field) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
 var File_api_keelson_v1_operations_proto protoreflect.FileDescriptor
 
 const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\n" +
 	"\x1fapi/keelson/v1/operations.proto\x12\n" +
-	"keelson.v1\x1a\x1bapi/keelson/v1/survey.proto\"\x19\n" +
+	"keelson.v1\x1a\x1bapi/keelson/v1/survey.proto\"]\n" +
+	"\fRelayRequest\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x16\n" +
+	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
+	"\arequest\x18\x03 \x01(\fR\arequest\"\xc1\x01\n" +
+	"\rRelayResponse\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\rR\x04code\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1a\n" +
+	"\bresponse\x18\x03 \x01(\fR\bresponse\x129\n" +
+	"\atrailer\x18\x04 \x03(\v2\x1f.keelson.v1.RelayResponse.FieldR\atrailer\x1a/\n" +
+	"\x05Field\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\"\x19\n" +
 	"\x17EncryptionStatusRequest\"\x90\x04\n" +
 	"\x18EncryptionStatusResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12@\n" +
@@ -4181,10 +4381,11 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"applyingUs\x12\x1d\n" +
 	"\n" +
 	"reading_us\x18\v \x01(\x03R\treadingUs\x12\x12\n" +
-	"\x04keys\x18\f \x01(\x03R\x04keys2\xb4\v\n" +
+	"\x04keys\x18\f \x01(\x03R\x04keys2\xf4\v\n" +
 	"\n" +
 	"Operations\x12A\n" +
-	"\x06Survey\x12\x19.keelson.v1.SurveyRequest\x1a\x1a.keelson.v1.SurveyResponse\"\x00\x12_\n" +
+	"\x06Survey\x12\x19.keelson.v1.SurveyRequest\x1a\x1a.keelson.v1.SurveyResponse\"\x00\x12>\n" +
+	"\x05Relay\x12\x18.keelson.v1.RelayRequest\x1a\x19.keelson.v1.RelayResponse\"\x00\x12_\n" +
 	"\x10EncryptionStatus\x12#.keelson.v1.EncryptionStatusRequest\x1a$.keelson.v1.EncryptionStatusResponse\"\x00\x12M\n" +
 	"\n" +
 	"RotateKeys\x12\x1d.keelson.v1.RotateKeysRequest\x1a\x1e.keelson.v1.RotateKeysResponse\"\x00\x12M\n" +
@@ -4221,128 +4422,134 @@ func file_api_keelson_v1_operations_proto_rawDescGZIP() []byte {
 }
 
 var file_api_keelson_v1_operations_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_api_keelson_v1_operations_proto_goTypes = []any{
 	(EncryptionStatusResponse_State)(0), // 0: keelson.v1.EncryptionStatusResponse.State
 	(Event_Kind)(0),                     // 1: keelson.v1.Event.Kind
-	(*EncryptionStatusRequest)(nil),     // 2: keelson.v1.EncryptionStatusRequest
-	(*EncryptionStatusResponse)(nil),    // 3: keelson.v1.EncryptionStatusResponse
-	(*RotateKeysRequest)(nil),           // 4: keelson.v1.RotateKeysRequest
-	(*RotateKeysResponse)(nil),          // 5: keelson.v1.RotateKeysResponse
-	(*RevisionAtRequest)(nil),           // 6: keelson.v1.RevisionAtRequest
-	(*RevisionAtResponse)(nil),          // 7: keelson.v1.RevisionAtResponse
-	(*HistoryRequest)(nil),              // 8: keelson.v1.HistoryRequest
-	(*HistoryResponse)(nil),             // 9: keelson.v1.HistoryResponse
-	(*KeyVersion)(nil),                  // 10: keelson.v1.KeyVersion
-	(*SearchKeysRequest)(nil),           // 11: keelson.v1.SearchKeysRequest
-	(*SearchKeysResponse)(nil),          // 12: keelson.v1.SearchKeysResponse
-	(*FoundKey)(nil),                    // 13: keelson.v1.FoundKey
-	(*SeriesRequest)(nil),               // 14: keelson.v1.SeriesRequest
-	(*SeriesResponse)(nil),              // 15: keelson.v1.SeriesResponse
-	(*TimeSeries)(nil),                  // 16: keelson.v1.TimeSeries
-	(*Event)(nil),                       // 17: keelson.v1.Event
-	(*ConsoleCodeRequest)(nil),          // 18: keelson.v1.ConsoleCodeRequest
-	(*ConsoleCodeResponse)(nil),         // 19: keelson.v1.ConsoleCodeResponse
-	(*BackupStatusRequest)(nil),         // 20: keelson.v1.BackupStatusRequest
-	(*BackupStatusResponse)(nil),        // 21: keelson.v1.BackupStatusResponse
-	(*BackupGap)(nil),                   // 22: keelson.v1.BackupGap
-	(*BackupNowRequest)(nil),            // 23: keelson.v1.BackupNowRequest
-	(*BackupNowResponse)(nil),           // 24: keelson.v1.BackupNowResponse
-	(*BackupCheckRequest)(nil),          // 25: keelson.v1.BackupCheckRequest
-	(*BackupCheckResponse)(nil),         // 26: keelson.v1.BackupCheckResponse
-	(*BackupObjectsRequest)(nil),        // 27: keelson.v1.BackupObjectsRequest
-	(*BackupObjectsResponse)(nil),       // 28: keelson.v1.BackupObjectsResponse
-	(*BackupObject)(nil),                // 29: keelson.v1.BackupObject
-	(*BackupReadRequest)(nil),           // 30: keelson.v1.BackupReadRequest
-	(*BackupReadResponse)(nil),          // 31: keelson.v1.BackupReadResponse
-	(*ScrubStatusRequest)(nil),          // 32: keelson.v1.ScrubStatusRequest
-	(*ScrubStatusResponse)(nil),         // 33: keelson.v1.ScrubStatusResponse
-	(*Damage)(nil),                      // 34: keelson.v1.Damage
-	(*ScrubNowRequest)(nil),             // 35: keelson.v1.ScrubNowRequest
-	(*ScrubNowResponse)(nil),            // 36: keelson.v1.ScrubNowResponse
-	(*AdmissionRequest)(nil),            // 37: keelson.v1.AdmissionRequest
-	(*AdmissionResponse)(nil),           // 38: keelson.v1.AdmissionResponse
-	(*AdmissionLane)(nil),               // 39: keelson.v1.AdmissionLane
-	(*AdmissionClient)(nil),             // 40: keelson.v1.AdmissionClient
-	(*Refusal)(nil),                     // 41: keelson.v1.Refusal
-	(*Limit)(nil),                       // 42: keelson.v1.Limit
-	(*UsageRequest)(nil),                // 43: keelson.v1.UsageRequest
-	(*UsageResponse)(nil),               // 44: keelson.v1.UsageResponse
-	(*UsageGroup)(nil),                  // 45: keelson.v1.UsageGroup
-	(*TopRequest)(nil),                  // 46: keelson.v1.TopRequest
-	(*TopResponse)(nil),                 // 47: keelson.v1.TopResponse
-	(*Work)(nil),                        // 48: keelson.v1.Work
-	(*SlowRequest)(nil),                 // 49: keelson.v1.SlowRequest
-	(*SlowResponse)(nil),                // 50: keelson.v1.SlowResponse
-	(*SlowCall)(nil),                    // 51: keelson.v1.SlowCall
-	(*SurveyRequest)(nil),               // 52: keelson.v1.SurveyRequest
-	(*SurveyResponse)(nil),              // 53: keelson.v1.SurveyResponse
+	(*RelayRequest)(nil),                // 2: keelson.v1.RelayRequest
+	(*RelayResponse)(nil),               // 3: keelson.v1.RelayResponse
+	(*EncryptionStatusRequest)(nil),     // 4: keelson.v1.EncryptionStatusRequest
+	(*EncryptionStatusResponse)(nil),    // 5: keelson.v1.EncryptionStatusResponse
+	(*RotateKeysRequest)(nil),           // 6: keelson.v1.RotateKeysRequest
+	(*RotateKeysResponse)(nil),          // 7: keelson.v1.RotateKeysResponse
+	(*RevisionAtRequest)(nil),           // 8: keelson.v1.RevisionAtRequest
+	(*RevisionAtResponse)(nil),          // 9: keelson.v1.RevisionAtResponse
+	(*HistoryRequest)(nil),              // 10: keelson.v1.HistoryRequest
+	(*HistoryResponse)(nil),             // 11: keelson.v1.HistoryResponse
+	(*KeyVersion)(nil),                  // 12: keelson.v1.KeyVersion
+	(*SearchKeysRequest)(nil),           // 13: keelson.v1.SearchKeysRequest
+	(*SearchKeysResponse)(nil),          // 14: keelson.v1.SearchKeysResponse
+	(*FoundKey)(nil),                    // 15: keelson.v1.FoundKey
+	(*SeriesRequest)(nil),               // 16: keelson.v1.SeriesRequest
+	(*SeriesResponse)(nil),              // 17: keelson.v1.SeriesResponse
+	(*TimeSeries)(nil),                  // 18: keelson.v1.TimeSeries
+	(*Event)(nil),                       // 19: keelson.v1.Event
+	(*ConsoleCodeRequest)(nil),          // 20: keelson.v1.ConsoleCodeRequest
+	(*ConsoleCodeResponse)(nil),         // 21: keelson.v1.ConsoleCodeResponse
+	(*BackupStatusRequest)(nil),         // 22: keelson.v1.BackupStatusRequest
+	(*BackupStatusResponse)(nil),        // 23: keelson.v1.BackupStatusResponse
+	(*BackupGap)(nil),                   // 24: keelson.v1.BackupGap
+	(*BackupNowRequest)(nil),            // 25: keelson.v1.BackupNowRequest
+	(*BackupNowResponse)(nil),           // 26: keelson.v1.BackupNowResponse
+	(*BackupCheckRequest)(nil),          // 27: keelson.v1.BackupCheckRequest
+	(*BackupCheckResponse)(nil),         // 28: keelson.v1.BackupCheckResponse
+	(*BackupObjectsRequest)(nil),        // 29: keelson.v1.BackupObjectsRequest
+	(*BackupObjectsResponse)(nil),       // 30: keelson.v1.BackupObjectsResponse
+	(*BackupObject)(nil),                // 31: keelson.v1.BackupObject
+	(*BackupReadRequest)(nil),           // 32: keelson.v1.BackupReadRequest
+	(*BackupReadResponse)(nil),          // 33: keelson.v1.BackupReadResponse
+	(*ScrubStatusRequest)(nil),          // 34: keelson.v1.ScrubStatusRequest
+	(*ScrubStatusResponse)(nil),         // 35: keelson.v1.ScrubStatusResponse
+	(*Damage)(nil),                      // 36: keelson.v1.Damage
+	(*ScrubNowRequest)(nil),             // 37: keelson.v1.ScrubNowRequest
+	(*ScrubNowResponse)(nil),            // 38: keelson.v1.ScrubNowResponse
+	(*AdmissionRequest)(nil),            // 39: keelson.v1.AdmissionRequest
+	(*AdmissionResponse)(nil),           // 40: keelson.v1.AdmissionResponse
+	(*AdmissionLane)(nil),               // 41: keelson.v1.AdmissionLane
+	(*AdmissionClient)(nil),             // 42: keelson.v1.AdmissionClient
+	(*Refusal)(nil),                     // 43: keelson.v1.Refusal
+	(*Limit)(nil),                       // 44: keelson.v1.Limit
+	(*UsageRequest)(nil),                // 45: keelson.v1.UsageRequest
+	(*UsageResponse)(nil),               // 46: keelson.v1.UsageResponse
+	(*UsageGroup)(nil),                  // 47: keelson.v1.UsageGroup
+	(*TopRequest)(nil),                  // 48: keelson.v1.TopRequest
+	(*TopResponse)(nil),                 // 49: keelson.v1.TopResponse
+	(*Work)(nil),                        // 50: keelson.v1.Work
+	(*SlowRequest)(nil),                 // 51: keelson.v1.SlowRequest
+	(*SlowResponse)(nil),                // 52: keelson.v1.SlowResponse
+	(*SlowCall)(nil),                    // 53: keelson.v1.SlowCall
+	(*RelayResponse_Field)(nil),         // 54: keelson.v1.RelayResponse.Field
+	(*SurveyRequest)(nil),               // 55: keelson.v1.SurveyRequest
+	(*SurveyResponse)(nil),              // 56: keelson.v1.SurveyResponse
 }
 var file_api_keelson_v1_operations_proto_depIdxs = []int32{
-	0,  // 0: keelson.v1.EncryptionStatusResponse.state:type_name -> keelson.v1.EncryptionStatusResponse.State
-	10, // 1: keelson.v1.HistoryResponse.versions:type_name -> keelson.v1.KeyVersion
-	13, // 2: keelson.v1.SearchKeysResponse.keys:type_name -> keelson.v1.FoundKey
-	16, // 3: keelson.v1.SeriesResponse.series:type_name -> keelson.v1.TimeSeries
-	17, // 4: keelson.v1.SeriesResponse.events:type_name -> keelson.v1.Event
-	1,  // 5: keelson.v1.Event.kind:type_name -> keelson.v1.Event.Kind
-	22, // 6: keelson.v1.BackupStatusResponse.gaps:type_name -> keelson.v1.BackupGap
-	21, // 7: keelson.v1.BackupCheckResponse.status:type_name -> keelson.v1.BackupStatusResponse
-	29, // 8: keelson.v1.BackupObjectsResponse.objects:type_name -> keelson.v1.BackupObject
-	34, // 9: keelson.v1.ScrubStatusResponse.damage:type_name -> keelson.v1.Damage
-	39, // 10: keelson.v1.AdmissionResponse.lanes:type_name -> keelson.v1.AdmissionLane
-	40, // 11: keelson.v1.AdmissionResponse.clients:type_name -> keelson.v1.AdmissionClient
-	42, // 12: keelson.v1.AdmissionResponse.limits:type_name -> keelson.v1.Limit
-	41, // 13: keelson.v1.AdmissionClient.refusals:type_name -> keelson.v1.Refusal
-	45, // 14: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
-	45, // 15: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
-	48, // 16: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
-	48, // 17: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
-	48, // 18: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
-	48, // 19: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
-	51, // 20: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
-	52, // 21: keelson.v1.Operations.Survey:input_type -> keelson.v1.SurveyRequest
-	2,  // 22: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
-	4,  // 23: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
-	6,  // 24: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
-	8,  // 25: keelson.v1.Operations.History:input_type -> keelson.v1.HistoryRequest
-	11, // 26: keelson.v1.Operations.SearchKeys:input_type -> keelson.v1.SearchKeysRequest
-	14, // 27: keelson.v1.Operations.Series:input_type -> keelson.v1.SeriesRequest
-	18, // 28: keelson.v1.Operations.ConsoleCode:input_type -> keelson.v1.ConsoleCodeRequest
-	20, // 29: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
-	23, // 30: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
-	25, // 31: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
-	27, // 32: keelson.v1.Operations.BackupObjects:input_type -> keelson.v1.BackupObjectsRequest
-	30, // 33: keelson.v1.Operations.BackupRead:input_type -> keelson.v1.BackupReadRequest
-	32, // 34: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
-	35, // 35: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
-	37, // 36: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
-	43, // 37: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
-	46, // 38: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
-	49, // 39: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
-	53, // 40: keelson.v1.Operations.Survey:output_type -> keelson.v1.SurveyResponse
-	3,  // 41: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
-	5,  // 42: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
-	7,  // 43: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
-	9,  // 44: keelson.v1.Operations.History:output_type -> keelson.v1.HistoryResponse
-	12, // 45: keelson.v1.Operations.SearchKeys:output_type -> keelson.v1.SearchKeysResponse
-	15, // 46: keelson.v1.Operations.Series:output_type -> keelson.v1.SeriesResponse
-	19, // 47: keelson.v1.Operations.ConsoleCode:output_type -> keelson.v1.ConsoleCodeResponse
-	21, // 48: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
-	24, // 49: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
-	26, // 50: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
-	28, // 51: keelson.v1.Operations.BackupObjects:output_type -> keelson.v1.BackupObjectsResponse
-	31, // 52: keelson.v1.Operations.BackupRead:output_type -> keelson.v1.BackupReadResponse
-	33, // 53: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
-	36, // 54: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
-	38, // 55: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
-	44, // 56: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
-	47, // 57: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
-	50, // 58: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
-	40, // [40:59] is the sub-list for method output_type
-	21, // [21:40] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	54, // 0: keelson.v1.RelayResponse.trailer:type_name -> keelson.v1.RelayResponse.Field
+	0,  // 1: keelson.v1.EncryptionStatusResponse.state:type_name -> keelson.v1.EncryptionStatusResponse.State
+	12, // 2: keelson.v1.HistoryResponse.versions:type_name -> keelson.v1.KeyVersion
+	15, // 3: keelson.v1.SearchKeysResponse.keys:type_name -> keelson.v1.FoundKey
+	18, // 4: keelson.v1.SeriesResponse.series:type_name -> keelson.v1.TimeSeries
+	19, // 5: keelson.v1.SeriesResponse.events:type_name -> keelson.v1.Event
+	1,  // 6: keelson.v1.Event.kind:type_name -> keelson.v1.Event.Kind
+	24, // 7: keelson.v1.BackupStatusResponse.gaps:type_name -> keelson.v1.BackupGap
+	23, // 8: keelson.v1.BackupCheckResponse.status:type_name -> keelson.v1.BackupStatusResponse
+	31, // 9: keelson.v1.BackupObjectsResponse.objects:type_name -> keelson.v1.BackupObject
+	36, // 10: keelson.v1.ScrubStatusResponse.damage:type_name -> keelson.v1.Damage
+	41, // 11: keelson.v1.AdmissionResponse.lanes:type_name -> keelson.v1.AdmissionLane
+	42, // 12: keelson.v1.AdmissionResponse.clients:type_name -> keelson.v1.AdmissionClient
+	44, // 13: keelson.v1.AdmissionResponse.limits:type_name -> keelson.v1.Limit
+	43, // 14: keelson.v1.AdmissionClient.refusals:type_name -> keelson.v1.Refusal
+	47, // 15: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
+	47, // 16: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
+	50, // 17: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
+	50, // 18: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
+	50, // 19: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
+	50, // 20: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
+	53, // 21: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
+	55, // 22: keelson.v1.Operations.Survey:input_type -> keelson.v1.SurveyRequest
+	2,  // 23: keelson.v1.Operations.Relay:input_type -> keelson.v1.RelayRequest
+	4,  // 24: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
+	6,  // 25: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
+	8,  // 26: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
+	10, // 27: keelson.v1.Operations.History:input_type -> keelson.v1.HistoryRequest
+	13, // 28: keelson.v1.Operations.SearchKeys:input_type -> keelson.v1.SearchKeysRequest
+	16, // 29: keelson.v1.Operations.Series:input_type -> keelson.v1.SeriesRequest
+	20, // 30: keelson.v1.Operations.ConsoleCode:input_type -> keelson.v1.ConsoleCodeRequest
+	22, // 31: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
+	25, // 32: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
+	27, // 33: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
+	29, // 34: keelson.v1.Operations.BackupObjects:input_type -> keelson.v1.BackupObjectsRequest
+	32, // 35: keelson.v1.Operations.BackupRead:input_type -> keelson.v1.BackupReadRequest
+	34, // 36: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
+	37, // 37: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
+	39, // 38: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
+	45, // 39: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
+	48, // 40: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
+	51, // 41: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
+	56, // 42: keelson.v1.Operations.Survey:output_type -> keelson.v1.SurveyResponse
+	3,  // 43: keelson.v1.Operations.Relay:output_type -> keelson.v1.RelayResponse
+	5,  // 44: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
+	7,  // 45: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
+	9,  // 46: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
+	11, // 47: keelson.v1.Operations.History:output_type -> keelson.v1.HistoryResponse
+	14, // 48: keelson.v1.Operations.SearchKeys:output_type -> keelson.v1.SearchKeysResponse
+	17, // 49: keelson.v1.Operations.Series:output_type -> keelson.v1.SeriesResponse
+	21, // 50: keelson.v1.Operations.ConsoleCode:output_type -> keelson.v1.ConsoleCodeResponse
+	23, // 51: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
+	26, // 52: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
+	28, // 53: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
+	30, // 54: keelson.v1.Operations.BackupObjects:output_type -> keelson.v1.BackupObjectsResponse
+	33, // 55: keelson.v1.Operations.BackupRead:output_type -> keelson.v1.BackupReadResponse
+	35, // 56: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
+	38, // 57: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
+	40, // 58: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
+	46, // 59: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
+	49, // 60: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
+	52, // 61: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
+	42, // [42:62] is the sub-list for method output_type
+	22, // [22:42] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_api_keelson_v1_operations_proto_init() }
@@ -4357,7 +4564,7 @@ func file_api_keelson_v1_operations_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_keelson_v1_operations_proto_rawDesc), len(file_api_keelson_v1_operations_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   50,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

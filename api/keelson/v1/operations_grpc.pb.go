@@ -23,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Operations_Survey_FullMethodName           = "/keelson.v1.Operations/Survey"
+	Operations_Relay_FullMethodName            = "/keelson.v1.Operations/Relay"
 	Operations_EncryptionStatus_FullMethodName = "/keelson.v1.Operations/EncryptionStatus"
 	Operations_RotateKeys_FullMethodName       = "/keelson.v1.Operations/RotateKeys"
 	Operations_RevisionAt_FullMethodName       = "/keelson.v1.Operations/RevisionAt"
@@ -56,6 +57,9 @@ type OperationsClient interface {
 	// Survey returns the state of every member, which this member asks for on the caller's behalf. Any
 	// user may call it, but only the root role sees the names of clients and the texts of some errors.
 	Survey(ctx context.Context, in *SurveyRequest, opts ...grpc.CallOption) (*SurveyResponse, error)
+	// Relay makes a call on another member, for a client that can reach only this one. Any user may
+	// call it, and the other member applies that user's permissions.
+	Relay(ctx context.Context, in *RelayRequest, opts ...grpc.CallOption) (*RelayResponse, error)
 	// EncryptionStatus reports which key protects the member's files and how much data is encrypted.
 	EncryptionStatus(ctx context.Context, in *EncryptionStatusRequest, opts ...grpc.CallOption) (*EncryptionStatusResponse, error)
 	// RotateKeys creates a new data key and re-encrypts all files with it in the background.
@@ -117,6 +121,16 @@ func (c *operationsClient) Survey(ctx context.Context, in *SurveyRequest, opts .
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SurveyResponse)
 	err := c.cc.Invoke(ctx, Operations_Survey_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operationsClient) Relay(ctx context.Context, in *RelayRequest, opts ...grpc.CallOption) (*RelayResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RelayResponse)
+	err := c.cc.Invoke(ctx, Operations_Relay_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -334,6 +348,9 @@ type OperationsServer interface {
 	// Survey returns the state of every member, which this member asks for on the caller's behalf. Any
 	// user may call it, but only the root role sees the names of clients and the texts of some errors.
 	Survey(context.Context, *SurveyRequest) (*SurveyResponse, error)
+	// Relay makes a call on another member, for a client that can reach only this one. Any user may
+	// call it, and the other member applies that user's permissions.
+	Relay(context.Context, *RelayRequest) (*RelayResponse, error)
 	// EncryptionStatus reports which key protects the member's files and how much data is encrypted.
 	EncryptionStatus(context.Context, *EncryptionStatusRequest) (*EncryptionStatusResponse, error)
 	// RotateKeys creates a new data key and re-encrypts all files with it in the background.
@@ -393,6 +410,9 @@ type UnimplementedOperationsServer struct{}
 
 func (UnimplementedOperationsServer) Survey(context.Context, *SurveyRequest) (*SurveyResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Survey not implemented")
+}
+func (UnimplementedOperationsServer) Relay(context.Context, *RelayRequest) (*RelayResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Relay not implemented")
 }
 func (UnimplementedOperationsServer) EncryptionStatus(context.Context, *EncryptionStatusRequest) (*EncryptionStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method EncryptionStatus not implemented")
@@ -483,6 +503,24 @@ func _Operations_Survey_Handler(srv interface{}, ctx context.Context, dec func(i
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(OperationsServer).Survey(ctx, req.(*SurveyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operations_Relay_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RelayRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperationsServer).Relay(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operations_Relay_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperationsServer).Relay(ctx, req.(*RelayRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -807,6 +845,10 @@ var Operations_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Survey",
 			Handler:    _Operations_Survey_Handler,
+		},
+		{
+			MethodName: "Relay",
+			Handler:    _Operations_Relay_Handler,
 		},
 		{
 			MethodName: "EncryptionStatus",

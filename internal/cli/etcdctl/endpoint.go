@@ -51,6 +51,7 @@ func (c *ctl) oneByOne(cmd *cobra.Command, cluster *bool) (clientv3.Config, []st
 	for _, m := range members.Members {
 		endpoints = append(endpoints, m.ClientURLs...)
 	}
+	c.relays = relays{members: members.Members}
 	return cfg, endpoints, nil
 }
 

@@ -111,6 +111,8 @@ type ctl struct {
 	client  clientv3.Config // set by configure
 
 	completing bool // a shell is waiting for completions, so nobody would see a prompt
+
+	relays relays // set by --cluster
 }
 
 func (c *ctl) close() {

@@ -154,9 +154,14 @@ func (r *Remote) endpointOf(m *pb.Member) string {
 	return m.ClientURLs[0]
 }
 
-// Member implements Cluster.
+// Member implements Cluster. Unless the member is behind one of the client's endpoints, its calls are relayed by the
+// current member, because the advertised URL may be unreachable from here.
 func (r *Remote) Member(m *pb.Member) grpc.ClientConnInterface {
-	return endpointConn{r, r.endpointOf(m)}
+	direct := endpointConn{r, r.endpointOf(m)}
+	if r.given[m.ID] != "" {
+		return direct
+	}
+	return memberConn{direct, Through(r.currentConn(), m.ID)}
 }
 
 func (r *Remote) currentConn() endpointConn {

@@ -151,6 +151,7 @@ type Versions interface {
 // Operations serves keelson.v1.Operations.
 type Operations interface {
 	Survey(context.Context, *keelsonv1.SurveyRequest) (*keelsonv1.SurveyResponse, error)
+	Relay(context.Context, *keelsonv1.RelayRequest) (*keelsonv1.RelayResponse, error)
 	EncryptionStatus(context.Context, *keelsonv1.EncryptionStatusRequest) (*keelsonv1.EncryptionStatusResponse, error)
 	RotateKeys(context.Context, *keelsonv1.RotateKeysRequest) (*keelsonv1.RotateKeysResponse, error)
 	RevisionAt(context.Context, *keelsonv1.RevisionAtRequest) (*keelsonv1.RevisionAtResponse, error)

@@ -364,6 +364,10 @@ func (m *fakeMember) Survey(context.Context, *keelsonv1.SurveyRequest) (*keelson
 	return &keelsonv1.SurveyResponse{}, m.called("Survey")
 }
 
+func (m *fakeMember) Relay(context.Context, *keelsonv1.RelayRequest) (*keelsonv1.RelayResponse, error) {
+	return &keelsonv1.RelayResponse{}, m.called("Relay")
+}
+
 func (m *fakeMember) ConsoleCode(
 	context.Context,
 	*keelsonv1.ConsoleCodeRequest,

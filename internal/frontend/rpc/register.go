@@ -82,6 +82,7 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 
 	s = newService(g, hot.slow, "keelson.v1.Operations")
 	guardedUnary(s, "Survey", d.Operations.Survey)
+	guardedUnary(s, "Relay", d.Operations.Relay)
 	guardedUnary(s, "EncryptionStatus", d.Operations.EncryptionStatus)
 	unary(s, "RotateKeys", d.Operations.RotateKeys)
 	guardedUnary(s, "RevisionAt", d.Operations.RevisionAt)

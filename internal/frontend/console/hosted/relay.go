@@ -6,10 +6,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -18,8 +21,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base/errs"
 	"keelson/internal/consensus/peerapi"
 	"keelson/internal/frontend/console"
+	"keelson/internal/state/auth"
 	"keelson/internal/state/membership"
 )
 
@@ -81,6 +87,48 @@ func (c *Calls) ServeRelay(w http.ResponseWriter, r *http.Request, from membersh
 // calls reveal no keys or leases and change nothing, so they are not logged.
 func isPolled(method string) bool {
 	return strings.HasSuffix(method, "Status") || strings.HasSuffix(method, "/Series")
+}
+
+// Relay serves the method of that name in keelson.v1.Operations. It makes the call as the given caller.
+func (h *Host) Relay(
+	ctx context.Context,
+	who auth.Caller,
+	r *keelsonv1.RelayRequest,
+) (*keelsonv1.RelayResponse, error) {
+	login, err := h.LoginOf(who)
+	if err != nil {
+		return nil, err
+	}
+	if !console.IsMemberMethod(r.GetMethod()) { // This includes Relay itself, so a call cannot go in circles.
+		return nil, errs.New(errs.InvalidArgument, "this method cannot be relayed to another member")
+	}
+	if len(r.GetRequest()) > maxRequestBytes/2 { // The other half is for the encoding as JSON.
+		return nil, errs.ErrRequestTooLarge
+	}
+	var request, response emptypb.Empty
+	if proto.Unmarshal(r.GetRequest(), &request) != nil {
+		return nil, errs.New(errs.InvalidArgument, "the request to relay is not a protocol buffer")
+	}
+	members := h.Calls.Members()
+	i := slices.IndexFunc(members, func(m membership.Member) bool { return uint64(m.ID) == r.GetMemberId() })
+	if i < 0 {
+		// This member may be behind, so the client should try another way.
+		return &keelsonv1.RelayResponse{Code: uint32(codes.Unavailable), Error: "there is no such member"}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
+	defer cancel()
+	var trailer metadata.MD
+	conn := login.Cluster.Member(&pb.Member{ID: r.GetMemberId(), PeerURLs: members[i].PeerURLs})
+	s := status.Convert(conn.Invoke(ctx, r.GetMethod(), &request, &response, grpc.Trailer(&trailer)))
+	out := &keelsonv1.RelayResponse{
+		Code: uint32(s.Code()), Error: s.Message(), Response: response.ProtoReflect().GetUnknown(),
+	}
+	for _, key := range slices.Sorted(maps.Keys(trailer)) {
+		for _, value := range trailer[key] {
+			out.Trailer = append(out.Trailer, &keelsonv1.RelayResponse_Field{Key: key, Value: []byte(value)})
+		}
+	}
+	return out, nil
 }
 
 // relay is a connection to another member, for one user.
