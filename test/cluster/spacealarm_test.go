@@ -13,6 +13,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
+// startAlarmTest skips the test in a regular run, because it has to wait out the delay before an alarm is cleared.
+func startAlarmTest(t *testing.T) {
+	t.Helper()
+	skipIfShort(t)
+	if minutes == 0 {
+		t.Skip("slow test; run make -C test migration-long")
+	}
+	t.Parallel()
+}
+
 // restartWithQuota kills a member and starts it with another quota.
 func (c *cluster) restartWithQuota(m *member, bytes int) {
 	c.t.Helper()
@@ -53,10 +63,10 @@ func wantNoSpace(ctx context.Context, cli *clientv3.Client) error {
 	return nil
 }
 
-// TestSpaceAlarmAfterRestarts checks that the alarm is cleared after the members were restarted with a higher quota,
+// TestMigrationToHigherQuota checks that the alarm is cleared after the members were restarted with a higher quota,
 // although one member is down and the others have not heard from it since.
-func TestSpaceAlarmAfterRestarts(t *testing.T) {
-	skipUnlessLong(t)
+func TestMigrationToHigherQuota(t *testing.T) {
+	startAlarmTest(t)
 	c := newCluster(t, seed, defaults())
 	c.boot(3)
 	ms := c.present()
@@ -78,10 +88,10 @@ func TestSpaceAlarmAfterRestarts(t *testing.T) {
 	}
 }
 
-// TestSpaceAlarmWithEtcd checks that an etcd member applies the alarm of a Keelson member, and that the alarm stays
-// until it is disarmed.
-func TestSpaceAlarmWithEtcd(t *testing.T) {
-	skipUnlessLong(t)
+// TestMigrationKeepsSpaceAlarm checks that an etcd member applies the alarm of a Keelson member, and that the alarm
+// stays until it is disarmed.
+func TestMigrationKeepsSpaceAlarm(t *testing.T) {
+	startAlarmTest(t)
 	for _, version := range []string{"3.5", "3.6", "3.7"} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
