@@ -671,7 +671,7 @@ func playAddFlag(t *testing.T, original string) {
 		write()
 		f.wantMembers(ids)
 	}
-	f.wantRejected("--peers", "cluster", "status", "--command-timeout=1m")
+	f.wantRejected("--peers", "cluster", "recover", "--dry-run", "--command-timeout=1m")
 }
 
 func (f *fleet) makeLeader(m *machine) {

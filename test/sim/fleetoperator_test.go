@@ -47,7 +47,7 @@ func (m *machine) send(path string, request, response any) *control.Error {
 	return failure
 }
 
-// status returns the result of `etcdctl cluster status`. It is empty if the machine is down.
+// status returns autopilot's view of the peers. It is empty if the machine is down.
 func (m *machine) status() (st control.Status) {
 	_ = m.send(control.StatusPath, nil, &st)
 	return st

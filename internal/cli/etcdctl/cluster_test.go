@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"keelson/internal/base"
+	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base/clock"
 	"keelson/internal/config"
 	"keelson/internal/ops/autopilot/control"
@@ -83,7 +83,9 @@ func TestCluster(t *testing.T) {
 
 // TestClusterTransports checks that the cluster commands reach every kind of endpoint.
 func TestClusterTransports(t *testing.T) {
-	handler := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"healthy":true}`) })
+	handler := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(fakeResults["healthy"])
+	})
 	secure := httptest.NewUnstartedServer(handler)
 	secure.EnableHTTP2 = true
 	secure.TLS = &tls.Config{NextProtos: []string{"h2", "http/1.1"}}
@@ -207,7 +209,7 @@ func newFakePeers(t *testing.T, script ...string) *fakePeers {
 
 func (f *fakePeers) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	f.mu.Lock()
-	up := f.replies[withoutPort(address)+" status"] != nil
+	up := f.replies[withoutPort(address)+" status"] != nil || f.replies[withoutPort(address)+" survey"] != nil
 	f.mu.Unlock()
 	if !up {
 		return nil, syscall.ECONNREFUSED
@@ -229,6 +231,10 @@ func (f *fakePeers) next(request string) string {
 }
 
 func (f *fakePeers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/version" || r.Method == "PRI" { // The client checks for signs of life, or for HTTP/2.
+		http.NotFound(w, r)
+		return
+	}
 	request := withoutPort(r.Host) + " " + filepath.Base(r.URL.Path)
 	reply := f.next(request)
 	if user, password, ok := r.BasicAuth(); ok {
@@ -313,25 +319,17 @@ var fakeResults = map[string]any{
 	"failed":    threePeers("all 3 peers are empty", control.Peer{FailedOrder: "c1", Failure: "the disk is full"}),
 	"opening":   control.Status{Open: true, Cluster: "c1"},
 	"held":      threePeers("all 3 peers are empty", control.Peer{Order: "c1"}),
-	"agreed": control.Status{Summary: "No cluster: all are empty.", Peers: []control.Peer{
-		{Name: "m1", Listed: true, Reason: "all are empty"}, {Name: "m2", Listed: true, Reason: "all are empty"},
-	}},
-	"open":  openCluster("c1"),
-	"other": openCluster("c2"),
-	"troubled": control.Status{
-		Summary: "the cluster serves clients, but it cannot lose another voter, because two peers are not ready yet\u009b",
-		Generation: base.Generation{
-			ID: 0x5b0c, Began: frozenClock{}.Now(), Reason: base.ReasonRecover, Parent: 0x77aa, BranchRevision: 4711,
-		},
-		Peers: []control.Peer{
-			{
-				URL: "https://etcd-0.etcd-headless.a-long-namespace.svc.cluster.local:2380", Listed: true, Name: "etcd-0",
-				State: control.Serving, Role: "leader", Kept: []string{"/data/member.before-1", "/data/member.before-2"},
-			},
-			{URL: "https://b:2380", Listed: true, Name: "twin", State: control.Joining, Role: "learner", Reason: "it lags"},
-			{URL: "https://c:2380", Listed: true, Name: "twin", State: control.Joining, Role: "learner", Reason: "it lags"},
-			{URL: "https://d:2380", Listed: true, State: control.Silent, Reason: "connection\nrefused"},
-			{URL: "https://e:2380", Name: "e\x1b[2J", State: control.Unmanaged, Role: "voter", Failure: "the disk is full"},
-		},
-	},
+	"open":      openCluster("c1"),
+	"other":     openCluster("c2"),
+
+	"healthy":  fakeSurvey(func([]*keelsonv1.SurveyedMember) {}),
+	"degraded": fakeSurvey(func(m []*keelsonv1.SurveyedMember) { loseMembers(m, 2) }),
+	"stopped":  fakeSurvey(func(m []*keelsonv1.SurveyedMember) { loseMembers(m, 1, 2) }),
+	"hostile": fakeSurvey(func(m []*keelsonv1.SurveyedMember) {
+		m[0].PeerUrls = []string{"https://etcd-0.etcd-headless.a-long-namespace.svc.cluster.local:2380"}
+		m[1].Name, m[1].Report.Version = "e\x1b[2J", "1\u009b"
+		m[2].Etcd = true
+	}),
+	"unborn": json.RawMessage(`{"later": 1, "autopilot": {"summary": "No cluster is serving: all are empty.",
+		"peers": [{"url": "http://a:2380", "state": "waiting", "reason": "all are empty"}]}}`),
 }

@@ -253,8 +253,7 @@ func (k *controlClient) withExitCode(err error) error {
 	case isKind(err, control.Denied), all.has(notConnected, noResponse, askElsewhere):
 		return fail(exitConnection, err)
 	case all.has(notManaged):
-		return fmt.Errorf("%w\n\"etcdctl cluster\" needs members that run with --peers. "+
-			"For other clusters, run: etcdctl endpoint status --cluster", err)
+		return fmt.Errorf("%w\nThis command needs members that run with --peers", err)
 	}
 	return err
 }

@@ -212,7 +212,7 @@ func allRespond(status *control.Status) bool {
 }
 
 func orderFailure(status *control.Status, p control.Peer) error {
-	peer := (&clusterStatus{Status: status}).label(p)
+	peer := peerLabel(status, p)
 	return errors.New(escapeLines(fmt.Sprintf("%s could not create the cluster: %s", peer, p.Failure)))
 }
 

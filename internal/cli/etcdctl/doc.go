@@ -15,7 +15,7 @@
 //
 // The protocol, retries and load balancing are left to clientv3, and flag parsing and shell
 // completion to cobra. The exception is `cluster`, which speaks the HTTP protocol of package control because the
-// members that need it accept no gRPC connections.
+// members that need it accept no gRPC connections. `cluster status` falls back to gRPC for etcd and for proxies.
 //
 // A few commands start goroutines. `endpoint health` starts one per endpoint, an interactive watch starts
 // one for stdin and one per watch, and the load tests start one per client. Other commands use a goroutine

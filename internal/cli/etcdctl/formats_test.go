@@ -89,6 +89,7 @@ func TestFormatMatrix(t *testing.T) {
 		t.Skip("slow test; run make test-all SUITE=long")
 	}
 	dir := t.TempDir()
+	peers := []string{"demo status open", "demo survey healthy", "demo init accepted", "demo recover confirmed"}
 	run := func(line, format string) (rc int, stderr string) {
 		fake := newFakeServer(t)
 		fake.auth.rootGranted = true
@@ -104,7 +105,7 @@ func TestFormatMatrix(t *testing.T) {
 			Stdout:      &triggerBuffer{trigger: func() { interrupts <- struct{}{} }},
 			Stderr:      &errOut,
 			Clock:       frozenClock{},
-			Dial:        newFakePeers(t, "demo status open", "demo init accepted", "demo recover confirmed").dial,
+			Dial:        newFakePeers(t, peers...).dial,
 			DialOptions: fake.dialOptions(),
 			Interrupts:  func() <-chan struct{} { return interrupts },
 		})

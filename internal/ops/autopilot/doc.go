@@ -25,7 +25,7 @@
 //	backups.go   watches the backup repository for signs of life
 //	peers.go     the request between peers
 //	commands.go  the requests of `etcdctl cluster`
-//	describe.go  the result of `etcdctl cluster status`
+//	describe.go  the state of the peers, for `etcdctl cluster` and for surveys
 //
 // # Files
 //

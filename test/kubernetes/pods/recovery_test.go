@@ -4,12 +4,13 @@ package pods
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"keelson/internal/base"
-	"keelson/internal/ops/autopilot/control"
+	"keelson/internal/telemetry/diagnosis"
 	"keelson/test/kubernetes"
 )
 
@@ -32,14 +33,17 @@ func (c *testCase) awaitRecovery(lost time.Time, before membership) {
 		c.t.Errorf("the recovered cluster has the old ID %x, want a new one", after.cluster)
 	}
 	c.eventually("etcdctl cluster status reports the recovery", func() error {
+		// The exit code is ignored, because it also reports problems of the test machine, such as a slow disk.
 		out, err := c.tryEtcdctl("etcd-0", "cluster", "status", "--write-out=json")
-		if err != nil {
-			return err
+		var status diagnosis.Diagnosis
+		if json.Unmarshal([]byte(out), &status) != nil || !status.Writable {
+			return errors.Join(fmt.Errorf("the status is %q, want a writable cluster", out), err)
 		}
-		var status control.Status
-		c.must(json.Unmarshal([]byte(out), &status))
-		if r := status.Generation.Reason; r != base.ReasonRecover && r != base.ReasonBackupRestore {
-			return fmt.Errorf("the generation began with %q", r)
+		for _, m := range status.Members {
+			r := base.GenerationReason(m.Report.GetGeneration().GetReason())
+			if r != base.ReasonRecover && r != base.ReasonBackupRestore {
+				return fmt.Errorf("the generation of %s began with %q", m.Name, r)
+			}
 		}
 		return nil
 	})
