@@ -123,6 +123,10 @@ func TestLeader(t *testing.T) {
 			"degraded: unchecked, serving, unchecked; unknown",
 			"endpoint health --endpoints http://h1:2379,http://h3:2379", "cannot be reached from here",
 		},
+		"etcd without a majority": {
+			healthy(2).etcd(1).unreported(2, notAsked).leaderless(), "stopped: waiting, unchecked; no_majority",
+			recovery, "Start m2 if it is not running.",
+		},
 		"etcd hides its status": {
 			healthy(1).etcd(1).unreported(1, keelsonv1.SurveyedMember_RESPONDED), "stopped: waiting; unknown", "", "root",
 		},

@@ -162,6 +162,12 @@ func (c *cluster) reachStep(members []*Member) Step {
 	if slices.ContainsFunc(members, failsTLS) {
 		return certificateStep
 	}
+	if len(inState(members, Unchecked)) == len(members) {
+		return Step{
+			Title: "Start " + list(members) + verb(members, " if it is", " if they are") + " not running.",
+			Text:  "Otherwise, check the network to " + peerURLs(members) + ".",
+		}
+	}
 	return Step{
 		Title: fmt.Sprintf("Check the %s of %s, and the network to %s.",
 			verb(members, "machine", "machines"), list(members), verb(members, "it", "them")),
