@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
@@ -118,5 +119,9 @@ func (s *surveyor) askGRPC(ctx context.Context, endpoint string) (*keelsonv1.Sur
 		return nil, err
 	}
 	defer client.Close()
-	return diagnosis.AskGRPC(ctx, client.ActiveConnection())
+	survey, err := diagnosis.AskGRPC(ctx, client.ActiveConnection())
+	if errors.Is(rpctypes.Error(err), rpctypes.ErrUserEmpty) {
+		return nil, errors.New("authentication is enabled; pass --user")
+	}
+	return survey, err
 }
