@@ -54,6 +54,13 @@ func TestMembers(t *testing.T) {
 			healthy(3).lose(3, refused, long).cut(2, 3, brief), down, "", "19 seconds",
 		},
 		"frozen": {healthy(3).lose(3, timedOut, brief), unreachable, "", "m3 has not responded for 19 seconds"},
+		"frozen, and only the leader has noticed": {
+			healthy(3).lose(3, timedOut, 3*time.Second).with(func(s survey) { s.contact(2, 3).Connected = true }),
+			unreachable, "", "for 3 seconds",
+		},
+		"heard only by a follower": {
+			healthy(3).cut(1, 3, long).unreported(3, timedOut), "degraded: serving, serving, cut off; partition", "", "",
+		},
 		"rejected certificate": {
 			healthy(3).lose(3, keelsonv1.SurveyedMember_TLS_FAILED, brief), unreachable,
 			"tls status --cluster", "The TLS handshake with m3 fails",
@@ -65,7 +72,7 @@ func TestMembers(t *testing.T) {
 			healthy(3).lose(3, refused, brief).with(func(s survey) { s.member(3).ClientUrls = nil }),
 			"degraded: serving, serving, not started; member_new", "", "Start it on h3.",
 		},
-		"cut off": {healthy(3).isolate(3, long), "degraded: serving, serving, cut off; partition", "", "m3 is running"},
+		"cut off": {healthy(3).isolate(3, long), "degraded: serving, serving, cut off; partition", "", "m3 is cut off"},
 		"just started": {
 			healthy(3).isolate(3, long).with(func(s survey) { s.report(3).UptimeMs = 900 }),
 			"degraded: serving, serving, starting; member_closed", "", "m3 is starting",

@@ -182,7 +182,7 @@ func (c *cluster) findLeader() *Member {
 func (c *cluster) stateOf(m *Member) State {
 	peer := c.peerOf(m)
 	responds := m.Report != nil || m.surveyed.GetReach() == keelsonv1.SurveyedMember_RESPONDED
-	heard := slices.ContainsFunc(c.members, func(other *Member) bool { return other.hears(m) })
+	heard := slices.ContainsFunc(c.members, func(other *Member) bool { return c.stillHears(other, m) })
 	missed := slices.ContainsFunc(c.members, func(other *Member) bool { return other.misses(m) })
 	switch {
 	case m.Report == nil && isIdle(peer):
@@ -217,6 +217,15 @@ func (c *cluster) stateOf(m *Member) State {
 		return Waiting
 	}
 	return Serving
+}
+
+// stillHears is like witness.hears(m), but allows for the leader noticing a silence sooner than the others do. A frozen
+// member would otherwise seem for a few seconds to be cut off from only the leader.
+func (c *cluster) stillHears(witness, m *Member) bool {
+	if c.leader == nil || !c.leader.misses(m) {
+		return witness.hears(m)
+	}
+	return witness.hears(m) && witness.contact(m).GetSilentMs() < c.leader.contact(m).GetSilentMs()/2
 }
 
 // lagOf prefers the leader's knowledge, because that is current even if the member is down.

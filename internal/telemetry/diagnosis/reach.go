@@ -227,9 +227,9 @@ func (c *cluster) checkMembers() {
 		case CutOff:
 			c.add(Problem{
 				Kind: Partition, Level: Warning, Short: m.Name + " cut off",
-				Context: "Clients that use it get errors, or stale data if they allow that." + c.failures([]*Member{m}),
+				Context: "It is running, but its clients get errors, or stale data if they allow that." + c.failures([]*Member{m}),
 				Steps:   []Step{c.networkStep([]*Member{m, c.leader})},
-			}, m.Name+" is running but is cut off from the leader", m)
+			}, m.Name+" is cut off from the leader", m)
 		case Starting, Waiting:
 			c.explainClosed(m)
 		default:
