@@ -466,7 +466,7 @@ func (f *fleet) guardAgainst(stranger *tls.Config, strangerFlags, rootFlags []st
 	wantDenied := func() {
 		f.t.Helper()
 		f.ctlFlags = strangerFlags
-		for _, command := range [][]string{{"status"}, {"init"}, {"recover", "--yes"}} {
+		for _, command := range [][]string{{"init"}, {"recover", "--yes"}} {
 			f.wantRejected("root role", slices.Concat([]string{"cluster", "--command-timeout=1m"}, command)...)
 		}
 		f.ctlFlags = rootFlags
