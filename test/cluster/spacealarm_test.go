@@ -34,7 +34,12 @@ func (c *cluster) restartWithQuota(m *member, bytes int) {
 	}
 	if err == nil {
 		c.start(m)
-		err = c.awaitServing(m)
+		cli := c.client(m)
+		defer cli.Close()
+		err = c.eventually(func(ctx context.Context) error {
+			_, err := cli.Get(ctx, "small") // writes fail while the alarm is raised
+			return err
+		})
 	}
 	if err != nil {
 		c.t.Fatalf("restart %s: %v", m.name, err)
