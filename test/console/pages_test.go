@@ -86,8 +86,8 @@ func TestKubernetes(t *testing.T) {
 	b.click("configmaps")
 	b.shows("5,447 keys start with /registry/configmaps/")
 	b.visit("space?by=namespace", "Namespace ")
-	b.click("kube-system")
-	b.shows("keys in the namespace kube-system", "configmaps")
+	b.click("k8scheck-2dfab-load-load")
+	b.shows("1,861 keys in the namespace k8scheck-2dfab-load-load", "configmaps")
 	b.look("namespace")
 	b.visit("keys?search=configmaps", "At least 200 keys contain", "The search stopped early")
 	b.click("Continue")
@@ -367,7 +367,11 @@ func TestEtcd(t *testing.T) {
 	m.put("locks/scheduler", "m1", clientv3.WithLease(must(m.Grant(t.Context(), 3600))(t).ID))
 	b := openTab(t, m.ctlConsole())
 	b.shows("Healthy", "Requests per second", "Keys 1 ")
+	b.shows("Failed requests per second") // a rate, which needs two samples
 	b.look("etcd-cluster")
+	b.click("m1")
+	b.shows("CPU cores in use", "Memory", "Disk sync latency")
+	b.look("etcd-member")
 	b.visit("watch", "Watching all keys")
 	rollOut(m)
 	b.shows("5 events")
@@ -382,7 +386,7 @@ func TestEtcd(t *testing.T) {
 		"space":   {"is unused", "example.com/shops 1", "locks/ 1", "Cluster page"},
 		"limits":  {"--max-request-bytes"},
 		"backups": {"etcdctl snapshot save"},
-		"disks":   {"etcd does not"},
+		"disks":   {"File size", "etcdctl endpoint hashkv"},
 	} {
 		b.visit(page, texts...)
 		b.look("etcd-" + page)

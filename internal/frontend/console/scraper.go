@@ -23,6 +23,8 @@ const (
 	keptSamples = int(24 * time.Hour / scrapeStep)
 	// maxSteps limits the length of a returned series. Older values are omitted.
 	maxSteps = 1440
+	// toleratedFailures is how many scrapes in a row may fail before an error replaces the member's series.
+	toleratedFailures = 2
 )
 
 // scraper records the time series of etcd members, which keep none themselves, by reading their /metrics. It
@@ -39,6 +41,7 @@ type scraper struct {
 type scraped struct {
 	last   etcdMetrics
 	err    error             // why the last scrape failed
+	failed int               // how many scrapes in a row have failed
 	end    int64             // the number of the step after the last sample, counted from the Unix epoch
 	series map[string]values // each ends at end
 }
@@ -115,8 +118,10 @@ func (m *scraped) add(step int64, metrics etcdMetrics, err error) {
 	m.err = err
 	if err != nil {
 		m.last = etcdMetrics{}
+		m.failed++
 		return
 	}
+	m.failed = 0
 	if step < m.end { // the clock was set back
 		clear(m.series)
 	}
@@ -147,7 +152,7 @@ func (s *scraper) series(endpoint string, q *keelsonv1.SeriesRequest, to *keelso
 		m = &scraped{series: map[string]values{}}
 		s.members[endpoint] = m
 	}
-	if m.err != nil {
+	if m.failed > toleratedFailures {
 		text := fmt.Sprintf("The console cannot read /metrics from %s: %v.", endpoint, m.err)
 		return &apiError{http.StatusOK, "failed", printable(text)}
 	}

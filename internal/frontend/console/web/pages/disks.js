@@ -25,11 +25,27 @@ function FreeSpace({ o }) {
     { title: 'Sync p99', look: 'num t2', cell: m => orNone(m.resources?.sync_p99_us / 1e6, latency) }]} /><//>`
 }
 
+// EtcdDisks is the page for an etcd cluster, whose members report only the size of their database files.
+function EtcdDisks({ o, error }) {
+  const largest = Math.max(...o.members.map(m => m.disk)), unused = m => percent(Math.max(m.disk - m.in_use, 0), m.disk)
+  return html`<${Header} name="Disks" sentence=${largest > 0 ? `The ${o.members.length > 1 ? 'largest ' : ''}database file is ${bytes(largest)}.` : 'The sizes of the files are unavailable.'}>
+      Each member's page plots how long its disk takes to sync.<//>
+    <section><${Table} rows=${o.members} look=${m => !m.reported && 'stale'} columns=${[
+      { title: 'Member', cell: m => html`<${MemberLink} of=${m} />` },
+      { title: 'File size', look: 'num', cell: m => orNone(m.disk, bytes) },
+      { title: 'In use', look: 'num wide t2', cell: m => orNone(m.in_use, bytes) },
+      { title: 'Unused', look: 'num t2', cell: m => m.disk > 0 ? unused(m) : NONE },
+      { title: 'Quota', look: 'num wide t2', cell: m => orNone(m.quota, bytes) }]} /></section>
+    <${Failure} error=${error} lacks="scan its files for damage or encrypt them" command="etcdctl endpoint hashkv --cluster">
+      Use an encrypted file system, and check that the members report the same hash for the same revision:<//>`
+}
+
 function View() {
   const scrub = useData('status', { method: 'ScrubStatus' }, 5000), encryption = useData('status', { method: 'EncryptionStatus' }, 10000), error = scrub.error ?? encryption.error
   const { overview: { data: o }, problems } = useApp(), worst = problems.find(p => p.kind.startsWith('disk_'))
+  if (error?.kind === 'needs-keelson' && o) return html`<${EtcdDisks} o=${o} error=${error} />`
   if (!scrub.data || !encryption.data) return html`<${Header} name="Disks" level=${worst?.level} sentence=${worst?.sentence ?? (error && 'The state of the files is unavailable.')} />
-    <${FreeSpace} o=${o} /><${Failure} error=${error} lacks="check or encrypt its files" />`
+    <${FreeSpace} o=${o} /><${Failure} error=${error} />`
   const damage = scrub.data.flatMap(m => m.answer?.damage?.map(d => ({ ...d, member: m.name })) ?? []).sort((a, b) => b.unix_ms - a.unix_ms)
   const open = damage.filter(d => !d.repair).length, differs = scrub.data.some(m => m.answer?.different)
   const encrypted = encryption.data.filter(m => m.answer?.state === ENCRYPTED).length, used = encryption.data.some(m => m.answer?.state)

@@ -26,7 +26,9 @@ export function Requests(props) {
 }
 
 export function Latency(props) {
-  const s = props.plots.series
+  const s = props.plots.series, { overview } = useApp()
+  if (s.gets && !s.read_p99 && !s.write_p99 && overview.data?.members.some(m => !m.keelson && /^3\.[56]\./.test(m.version))) return html`<${Notice} title="No request latency has been measured."
+    command="--metrics=extensive">etcd 3.5 and 3.6 report it only if they are started with this flag:<//>`
   return html`<${Plot} title="Latency" ...${props} format=${latency} least=${0.0003} lines=${[
     line('write p99', 'ac', s.write_p99), line('write p50', 's4', s.write_p50), line('read p99', 's2', s.read_p99)]} />`
 }
@@ -58,7 +60,7 @@ function View({ params }) {
     <section><${Figures} m=${m} />
       ${!m.reported && html`<${Notice} title="${m.name} has not reported.">Its own figures and plots appear here when it does.<//>`}</section>
     <${Contacts} m=${m} o=${o} range=${params.range} />
-    ${plots ? html`<${Plots} key=${m.id} plots=${plots} marks=${marks} />` : m.reported && html`<${Failure} error=${error} lacks="keep a history of its metrics" />`}`
+    ${plots ? html`<${Plots} key=${m.id} plots=${plots} marks=${marks} />` : m.reported && html`<${Failure} error=${error} lacks="keep a history of its metrics" command="etcdctl console">A console on your own machine can plot its /metrics:<//>`}`
 }
 
 function Figures({ m }) {
