@@ -108,7 +108,6 @@ func (n *Node) withCommands(pages http.Handler) http.Handler {
 // whenOpen returns a handler that delays requests until the second stage, and then passes them to next.
 func (n *Node) whenOpen(next http.HandlerFunc) http.Handler {
 	probes := n.startingProbes()
-	otherGeneration := n.member.Server.Health.OtherGeneration()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case isClosed(n.open):
@@ -118,14 +117,10 @@ func (n *Node) whenOpen(next http.HandlerFunc) http.Handler {
 			probes.ServeHTTP(w, r)
 			return
 		}
-		stranded := otherGeneration
-		if n.out.flight != nil {
-			stranded = nil // The second stage begins at once.
-		}
 		select {
 		case <-n.open:
 			next(w, r)
-		case <-stranded:
+		case <-n.stranded:
 			n.serveStranded(w, r, probes)
 		case <-n.closing:
 			http.Error(w, "the member is shutting down", http.StatusServiceUnavailable)
@@ -173,7 +168,7 @@ func (n *Node) whyNotReady() string {
 // isStranded reports whether the member cannot become ready, because its peers belong to another generation. Its
 // clients are then rejected, because they would wait forever.
 func (n *Node) isStranded() bool {
-	return n.out.flight == nil && !isClosed(n.open) && isClosed(n.member.Server.Health.OtherGeneration())
+	return isClosed(n.stranded) && !isClosed(n.open)
 }
 
 func (n *Node) serveStranded(w http.ResponseWriter, r *http.Request, probes http.Handler) {

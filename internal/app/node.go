@@ -45,6 +45,7 @@ type Node struct {
 	peerFronts              []*httpserver.Front
 
 	open        chan struct{} // closed when clients no longer wait; see acceptClients
+	stranded    chan struct{} // closed if the peers turn out to have another generation first
 	clientPages http.Handler  // valid once open is closed
 
 	ready, done, closing chan struct{}
@@ -94,7 +95,7 @@ type bound struct {
 // Clients can connect immediately, but until the member is ready, only the survey and /readyz respond.
 func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, err error) {
 	n := &Node{cfg: cfg, out: out, ready: make(chan struct{}), done: make(chan struct{}), closing: make(chan struct{})}
-	n.open = make(chan struct{})
+	n.open, n.stranded = make(chan struct{}), make(chan struct{})
 	defer func() {
 		if err != nil {
 			n.closeListeners()
@@ -160,18 +161,25 @@ func (n *Node) run() {
 
 // awaitReady waits until the member is ready. It returns false if the node fails or is closed first.
 func (n *Node) awaitReady() bool {
-	select {
-	case <-n.member.Ready():
-		return true
-	case err := <-n.member.Server.Failure():
-		n.fail(err)
-	case err := <-n.member.Ended():
-		n.fail(err)
-	case <-n.member.Server.Cluster.Removed():
-		n.fail(nil)
-	case <-n.closing:
+	otherGeneration := n.member.Server.Health.OtherGeneration()
+	for {
+		select {
+		case <-n.member.Ready():
+			return true
+		case <-otherGeneration:
+			close(n.stranded)
+			otherGeneration = nil
+			continue
+		case err := <-n.member.Server.Failure():
+			n.fail(err)
+		case err := <-n.member.Ended():
+			n.fail(err)
+		case <-n.member.Server.Cluster.Removed():
+			n.fail(nil)
+		case <-n.closing:
+		}
+		return false
 	}
-	return false
 }
 
 func (n *Node) fail(err error) {
