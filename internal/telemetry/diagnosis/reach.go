@@ -33,7 +33,7 @@ func (c *cluster) checkEndpoints() {
 		Context: "Clients that use these endpoints see different data from one request to the next. " +
 			"The rest of this report describes cluster " + hexID(c.survey.GetClusterId()) + ".",
 		Steps: []Step{{Title: "Correct the list of endpoints, or stop the members that do not belong to the cluster."}},
-	}, strangers+english.PluralWord(len(foreign), " belongs", " belong")+" to a different cluster than the other endpoints")
+	}, strangers+english.PluralWord(len(foreign), " belongs", " belong")+" to a different cluster")
 }
 
 // checkLeader explains why there is no leader.
