@@ -62,7 +62,7 @@ func (c *ctl) showClusterStatus(cmd *cobra.Command, _ []string) error {
 // explainNoSurvey says why each endpoint has failed, and what to do.
 func explainNoSurvey(failures endpointFailures, width int) string {
 	if len(failures) == 0 {
-		return "the endpoints cannot list the members, as with a learner or a proxy of etcd\n" +
+		return "the endpoints cannot list the members, as with etcd's learners or proxy\n" +
 			"Pass the client URL of a voter with --endpoints."
 	}
 	text := "no endpoint has returned the status of the cluster\n"

@@ -152,6 +152,7 @@ func registerRelays(s grpc.ServiceRegistrar, conn grpc.ClientConnInterface) {
 		"UserAdd", "UserGet", "UserList", "UserDelete", "UserChangePassword", "UserGrantRole", "UserRevokeRole",
 		"RoleAdd", "RoleGet", "RoleList", "RoleDelete", "RoleGrantPermission", "RoleRevokePermission",
 	}, nil)
+	r.register(s, "keelson.v1.Operations", []string{"Survey"}, nil) // for etcdctl cluster status
 	r.register(s, "v3lockpb.Lock", []string{"Lock", "Unlock"}, nil)
 	r.register(s, "v3electionpb.Election", []string{"Campaign", "Proclaim", "Leader", "Resign"}, []string{"Observe"})
 }
