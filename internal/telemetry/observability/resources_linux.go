@@ -1,19 +1,16 @@
 package observability
 
-import (
-	"fmt"
-	"os"
-)
+import "github.com/prometheus/procfs"
 
 // residentBytes returns the resident set size, or 0 if /proc is not mounted.
 func residentBytes() int64 {
-	statm, err := os.ReadFile("/proc/self/statm")
+	self, err := procfs.Self()
 	if err != nil {
 		return 0
 	}
-	var size, resident int64 // in pages
-	if _, err := fmt.Sscan(string(statm), &size, &resident); err != nil {
+	stat, err := self.Stat()
+	if err != nil {
 		return 0
 	}
-	return resident * int64(os.Getpagesize())
+	return int64(stat.ResidentMemory())
 }
