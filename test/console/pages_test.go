@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -260,19 +261,18 @@ func TestChanges(t *testing.T) {
 		}
 		return nil
 	})
-	b.visit(
-		"alarms",
-		"The database is full, so writes are being rejected.",
-		"keep serving requests",
-		"logs/",
-		"% is history",
-	)
+	b.visit("alarms", "The database has reached its quota.", "Writes resume by themselves", "logs/", "% is history")
+	b.lacks("defrag")
 	b.look("nospace")
 	b.click("Run")
 	b.click("Compact")
 	b.shows("The old versions have been removed")
 	b.click("Close")
-	m.ctl("defrag")
+	b.lacks("No writes")
+
+	// An alarm that an operator has raised does not clear by itself.
+	raise := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE}
+	must(pb.NewMaintenanceClient(m.ActiveConnection()).Alarm(t.Context(), raise))(t)
 	b.until(
 		`!document.querySelector('dialog') && [...document.querySelectorAll('.command')].some(c => c.innerText.includes('disarm') && !c.querySelector('button').click())`,
 	)
@@ -302,7 +302,7 @@ func TestMembersFail(t *testing.T) {
 	b.until(`document.querySelectorAll('td .status.ok').length === 3`)
 	b.look("three-members")
 	b.click("m3")
-	b.shows("m3 is healthy", "Free disk space", "Connected", "Disk sync latency")
+	b.shows("m3 is a follower, and is healthy", "Free disk space", "Connected", "Disk sync latency")
 	b.look("member")
 
 	ms[2].kill()

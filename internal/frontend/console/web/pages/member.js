@@ -40,9 +40,10 @@ export function Failed(props) {
     line('unavailable', 'ac', s.failed_unavailable), line('deadline exceeded', 's2', s.failed_deadline), line('no space or over a limit', 's3', s.failed_exhausted)]} />`
 }
 
-function summary(m) {
+function summary(m, o) {
+  if (m.state === 'waiting' && !o.members.some(other => other.leader)) return `${m.name} is running, but the cluster has no leader.`
   if (m.state !== 'serving') return `${m.name} is ${m.state}.`
-  return `${m.name} is ${m.reported ? 'healthy, and is ' : ''}${m.leader ? 'the leader' : m.learner ? 'a learner' : 'a follower'}.`
+  return `${m.name} is ${m.leader ? 'the leader' : m.learner ? 'a learner' : 'a follower'}${m.reported ? ', and is healthy' : ''}.`
 }
 
 function View({ params }) {
@@ -53,7 +54,7 @@ function View({ params }) {
   const problems = problemsOf(m, o), worst = problems.find(needsAction), others = problems.filter(p => p !== worst)
   const plots = m.reported && asked?.member === m.id && data, marks = o.events.filter(e => e.mark)
   return html`
-    <${Header} name=${name} level=${stale ? 'none' : worst?.level ?? levelOf(m, o)} sentence=${stale ? `Not updated since ${moment(at)}.` : worst?.sentence ?? summary(m)}
+    <${Header} name=${name} level=${stale ? 'none' : worst?.level ?? levelOf(m, o)} sentence=${stale ? `Not updated since ${moment(at)}.` : worst?.sentence ?? summary(m, o)}
       tools=${plots && html`<${Ranges} value=${params.range} />`}>${worst && !stale ? worst.context : m.url || m.address}<//>
     ${worst?.steps.length > 0 && html`<${Section} title="How to fix it"><${Steps} of=${worst} revision=${o.revision} /><//>`}
     ${others.length > 0 && html`<${Section} title=${worst ? 'Other problems' : 'Notes'}><${Problems} of=${others} revision=${o.revision} /><//>`}
