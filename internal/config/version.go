@@ -20,14 +20,9 @@ const StorageProblemHeader = "X-Keelson-Storage-Problem"
 // without that flag.
 const AuthFileTrailer = "X-Keelson-Auth-File-Bin"
 
-// These trailers of a Status response list the member's problems. Each has one value per problem, in
-// the same order.
-const (
-	// ProblemTrailer holds the texts. The -Bin suffix makes gRPC accept any characters.
-	ProblemTrailer = "X-Keelson-Trouble-Bin"
-	// ProblemKindTrailer holds the kinds, which are values of base.ProblemKind.
-	ProblemKindTrailer = "X-Keelson-Problem-Kind"
-)
+// ProblemTrailer is the trailer of a Status response that has the text of each of the member's problems. The -Bin
+// suffix makes gRPC accept any characters.
+const ProblemTrailer = "X-Keelson-Trouble-Bin"
 
 // Build describes the binary. The linker and the runtime determine it.
 type Build struct {

@@ -24,7 +24,6 @@ func (s *maintenanceService) status(ctx context.Context, r *pb.StatusRequest) (*
 		more := metadata.Pairs(config.VersionHeader, config.KeelsonVersion)
 		for _, p := range s.health.Problems() {
 			more.Append(config.ProblemTrailer, p.Text)
-			more.Append(config.ProblemKindTrailer, string(p.Kind))
 		}
 		_ = grpc.SetTrailer(ctx, more) // calls inside the process have no trailers
 	}

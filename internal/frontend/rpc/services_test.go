@@ -122,9 +122,6 @@ func TestKeelsonVersion(t *testing.T) {
 		!slices.Equal(problems, []string{"m\u00fcde"}) {
 		t.Errorf("got trailer %v, %v; want Keelson's version and the member's problem", trailer, err)
 	}
-	if kinds := trailer.Get(config.ProblemKindTrailer); !slices.Equal(kinds, []string{"paused"}) {
-		t.Errorf("problem kinds = %q, want [paused]", kinds)
-	}
 }
 
 func TestOfficialClient(t *testing.T) {
