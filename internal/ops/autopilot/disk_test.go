@@ -256,6 +256,7 @@ func TestIsEmpty(t *testing.T) {
 		"/data/member.before-1/wal/0.wal":      true,
 		"/data/member/LOCK":                    true,
 		"/data/member/autopilot.tmp":           true,
+		"/data/member/series":                  true,
 		"/data/member/snap/db/hint":            true,
 		"/data/member/wal/0.tmp":               true,
 		"/data/member/snap/db":                 false,
