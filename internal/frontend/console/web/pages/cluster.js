@@ -9,7 +9,7 @@ import { MoveLeader, Opens } from '../change.js'
 export default { title: 'Cluster', place: 10, hotkey: 'c', View }
 
 function View({ params }) {
-  const { overview: { data: o, at }, problems, stale } = useApp(), worst = problems.find(needsAction)
+  const { overview: { data: o, at }, problems, stale } = useApp(), [worst, ...more] = problems.filter(needsAction)
   const { data: plots, error } = useData('series', { range: params.range }, 5000)
   if (!o) return html`<${Header} name="Cluster" />`
   const marks = o.events.filter(e => e.mark), [last] = o.events, step = worst?.steps.find(s => !s.last_resort)
@@ -17,7 +17,7 @@ function View({ params }) {
     <${Header} name="Cluster" level=${stale ? 'none' : worst?.level ?? 'ok'} sentence=${stale ? `Not updated since ${moment(at)}.` : o.summary}
       tools=${plots && html`<${Ranges} value=${params.range} />`}>
       ${stale ? `At that time: ${o.summary}`
-      : worst ? html`${worst.context} <a href=${link('alarms')}>${problems.length > 1 ? plural(problems.length - 1, 'more problem') : 'All steps'}</a>
+      : worst ? html`${worst.context} <a href=${link('alarms')}>${more.length ? plural(more.length, 'more problem') : 'All steps'}</a>
         ${step && html`<div class="row next"><b>${step.title}</b><${Command} text=${step.command} /></div>`}`
       : problems.length ? html`${problems[0].sentence} <a href=${link('alarms')}>Details</a>`
       : last ? html`Last event, <${Time} at=${last.time} />: ${last.text}` : o.revision > 0 && `Revision ${number(o.revision)}.`}<//>

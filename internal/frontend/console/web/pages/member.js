@@ -67,7 +67,7 @@ function View({ params }) {
 function Figures({ m }) {
   const r = m.resources ?? {}, outOf = (used, limit, format) => format(used) + (limit ? ' of ' + format(limit) : '')
   return html`<${Facts} of=${[
-    ['Role', roleOf(m)],
+    [m.state === 'serving' ? 'Role' : 'State', roleOf(m)],
     m.behind !== null && ['Behind leader', lagOf(m)],
     m.silent > 0 && ['Silent for', duration(m.silent)],
     r.cpu_limit > 0 && ['CPU', `${cores(r.cpu_cores ?? 0)} of ${+r.cpu_limit.toFixed(1)} ${r.cpu_limit === 1 ? 'core' : 'cores'}`],
