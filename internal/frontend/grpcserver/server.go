@@ -2,6 +2,7 @@ package grpcserver
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"runtime"
@@ -221,6 +222,23 @@ func (s *Server) Disconnect() {
 // GracefulStop closes the listeners and asks clients to open no more streams. It waits for running
 // calls and for the connections.
 func (s *Server) GracefulStop() { s.stop(true) }
+
+// Drain asks the clients of the given connections to reconnect. Their running calls continue, and each connection is
+// closed after its last call. Drain ignores connections that the server does not serve.
+func (s *Server) Drain(conns []*tls.Conn) {
+	chosen := make(map[*tls.Conn]bool, len(conns))
+	for _, nc := range conns {
+		chosen[nc] = true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := s.mu.conns; c != nil; c = c.nextConn {
+		secure, ok := c.nc.(*tls.Conn)
+		if ok && chosen[secure] {
+			c.drain()
+		}
+	}
+}
 
 // Stop closes all listeners and connections. The contexts of running calls end. Stop may be called
 // during GracefulStop.
