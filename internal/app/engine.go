@@ -40,6 +40,7 @@ func (n *Node) buildGRPC() {
 		Versions:    s.Versions,
 		Operations: operations{
 			n.console, n.member.Conversion, n.member.Backups, n.member.Scrub, n.member.surveys, s.Operations, who,
+			tlsReporter{n},
 		},
 		Auth:      s.Users,
 		Info:      s,
@@ -103,6 +104,7 @@ type operations struct {
 	surveying
 	*opssvc.Service
 	activity
+	tlsReporter
 }
 
 type backups interface {

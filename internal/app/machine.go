@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/config"
+	"keelson/internal/config/tlsconf"
 	"keelson/internal/frontend/httpserver"
 )
 
@@ -42,6 +43,7 @@ type processMachine struct {
 func (p *processMachine) Outside() Outside {
 	out := p.newOutside()
 	out.PeerTLS = p.sides.peer
+	out.opened = map[string]*tlsconf.Side{"client": p.sides.client, "peer": p.sides.peer}
 	return out
 }
 
@@ -78,8 +80,10 @@ func (p *processMachine) Idle(ctx context.Context, cfg *config.Config, out Outsi
 		return nil, err
 	}
 	n.serveWithoutMember(h)
+	stopWatching := n.watchTLS(false)
 	p.notifyReady()
 	return func() {
+		stopWatching()
 		shutdown(n.fronts, out.Logger)
 		n.closeListeners()
 	}, nil

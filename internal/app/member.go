@@ -72,6 +72,10 @@ type Outside struct {
 
 	// Resources measures the process and its disk. If it is nil, their figures are 0.
 	Resources observability.Resources
+	// opened holds the TLS sides that the process has already opened, by name. Under autopilot they outlive each
+	// member, so that the CAs in force survive a damaged file, and so that autopilot's own requests follow a rotation.
+	opened map[string]*tlsconf.Side
+
 	// Notify tells the init daemon that startup is taking a long time. May be nil.
 	Notify func(state string) error
 	// HoldSignals delays signals during an adoption, see lifecycle.HoldSignals. May be nil.

@@ -112,7 +112,10 @@ func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, e
 		return nil, err
 	}
 	out.PeerTLS = n.tls.peer
-	if err := n.startMember(ctx, out); err != nil {
+	stopWatching := n.watchTLS(false) // A new member may be waiting for peers that it does not trust yet.
+	err = n.startMember(ctx, out)
+	stopWatching()
+	if err != nil {
 		return nil, err
 	}
 	n.logRecovered()
@@ -122,7 +125,11 @@ func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, e
 	n.logServing()
 	watch, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	n.ended.Go(func() { observability.WatchDescriptors(watch, out.FS, out.Clock, out.Metrics, out.Logger) })
-	n.ended.Go(func() { n.watchCertificates(watch) })
+	stopServingTLS := n.watchTLS(true)
+	n.ended.Go(func() {
+		<-watch.Done()
+		stopServingTLS()
+	})
 	n.running.Go(func() {
 		defer cancel()
 		n.run()

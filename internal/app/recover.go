@@ -118,7 +118,7 @@ type recoverer struct {
 	lookup     config.Lookup
 	lookupSRV  LookupSRV
 	dialPeer   DialFunc
-	peerTLS    *tls.Config
+	peerTLS    func() *tls.Config
 	lockDB     LockDB
 	getenv     func(name string) string
 	runProgram keyring.RunFunc

@@ -13,7 +13,6 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
 	"keelson/internal/config"
-	"keelson/internal/config/tlsconf"
 	"keelson/internal/consensus/replica"
 	"keelson/internal/state/alarm"
 )
@@ -259,19 +258,4 @@ func (r *reporter) countHistory() (count historyCount) {
 		return nil
 	})
 	return count
-}
-
-// firstExpiry returns when the first of the member's own certificates expires, in Unix milliseconds, or 0 if it has
-// none. It reads the files.
-func (s sides) firstExpiry() (first int64) {
-	for _, side := range []*tlsconf.Side{s.client, s.peer} {
-		if side == nil || !side.Showing() {
-			continue
-		}
-		_, at, err := side.Ends()
-		if err == nil && (first == 0 || at.UnixMilli() < first) {
-			first = at.UnixMilli()
-		}
-	}
-	return first
 }

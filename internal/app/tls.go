@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"keelson/internal/base/clock"
 	"keelson/internal/config"
 	"keelson/internal/config/tlsconf"
 	"keelson/internal/frontend/httpserver"
@@ -18,11 +19,13 @@ type sides struct {
 	peer *tlsconf.Side // never nil, because other members may use https
 	// client is nil if no URL for clients or metrics uses TLS.
 	client *tlsconf.Side
+	clock  clock.Clock
 }
 
 // openSides reads the certificates and creates self-signed ones.
 func openSides(cfg *config.Config, out Outside) (s sides, err error) {
 	listened := cfg.Listen
+	s.clock = out.Clock
 	if s.peer, err = openSide(cfg, out, "peer", cfg.PeerTLS, listened.Peer); err != nil {
 		return s, err
 	}
@@ -44,6 +47,10 @@ func openSide(
 	files config.TLSFiles,
 	urls config.URLs,
 ) (*tlsconf.Side, error) {
+	// Self-signed certificates are in the data directory, so they may have to be created again.
+	if opened := out.opened[endpoint]; opened != nil && (!files.Auto || files.Given()) {
+		return opened, nil
+	}
 	o := tlsconf.Options{Endpoint: endpoint, Files: files, Policy: cfg.TLS, FS: out.FS, Logger: out.Logger}
 	switch {
 	case files.Auto && files.Given():
@@ -122,7 +129,9 @@ func (s sides) forClients(b bound) *httpserver.Secure {
 	if !b.secure {
 		return nil
 	}
-	return &httpserver.Secure{Config: s.client.Server("h2"), Rejected: s.client.Rejected, Only: !b.plain}
+	return &httpserver.Secure{
+		Config: s.client.Server("h2"), Rejected: s.client.Rejected, Track: s.track(s.client), Only: !b.plain,
+	}
 }
 
 func (s sides) forMetrics(b bound, files config.TLSFiles) *httpserver.Secure {
@@ -137,19 +146,21 @@ func (s sides) forPeers(b bound, files config.TLSFiles) *httpserver.Secure {
 	if !b.secure {
 		return nil
 	}
-	front := &httpserver.Secure{Config: s.peer.Server(), Rejected: s.peer.Rejected, Only: !b.plain}
+	front := &httpserver.Secure{
+		Config: s.peer.Server(), Rejected: s.peer.Rejected, Track: s.track(s.peer), Only: !b.plain,
+	}
 	if !files.SkipClientSANVerify {
 		front.Check = s.peer.CheckAddress
 	}
 	return front
 }
 
-// toPeers returns the TLS configuration for dialing other members. It is nil in some tests.
-func (o Outside) toPeers() *tls.Config {
+// toPeers returns the source of the TLS configuration for dialing other members. It is nil in some tests.
+func (o Outside) toPeers() func() *tls.Config {
 	if o.PeerTLS == nil {
 		return nil
 	}
-	return o.PeerTLS.Client()
+	return o.PeerTLS.SharedClient
 }
 
 // listen adds the listener of a URL to a group. One address can serve both with and without TLS.

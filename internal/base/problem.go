@@ -19,7 +19,8 @@ const (
 	ProblemNoMajority   ProblemKind = "waits_for_majority" // the member knows of no leader
 	ProblemDiskSlow     ProblemKind = "disk_slow"          // syncs of the raft log are slow
 	ProblemPaused       ProblemKind = "paused"             // the process recently did not run for a while
-	ProblemCertificate  ProblemKind = "certificate_ends"   // a certificate has expired or will expire soon
+	ProblemCertificate  ProblemKind = "certificate_ends"   // a certificate or a CA has expired or will expire soon
+	ProblemTLSFiles     ProblemKind = "tls_files"          // a TLS file cannot be loaded, or no longer trusts a peer
 	ProblemMemoryLow    ProblemKind = "memory_low"         // the data leaves clients too little of the memory limit
 
 	ProblemOtherKeys       ProblemKind = "other_keys"       // the member's keys may belong to another history
@@ -31,5 +32,4 @@ const (
 	ProblemDataDiffers ProblemKind = "data_differs"    // the last comparison found another member with other data
 	ProblemKeySource   ProblemKind = "key_source"      // the encryption key cannot be fetched, so a restart would fail
 	ProblemOverload    ProblemKind = "overloaded"      // requests have recently waited long, or were rejected
-	ProblemTLSFiles    ProblemKind = "tls_files"       // a TLS file cannot be loaded, or no longer trusts a peer
 )

@@ -2192,6 +2192,521 @@ func (x *BackupReadResponse) GetData() []byte {
 	return nil
 }
 
+type TLSStatusRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TLSStatusRequest) Reset() {
+	*x = TLSStatusRequest{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TLSStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TLSStatusRequest) ProtoMessage() {}
+
+func (x *TLSStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TLSStatusRequest.ProtoReflect.Descriptor instead.
+func (*TLSStatusRequest) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{32}
+}
+
+type TLSStatusResponse struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	MemberId   uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	MemberName string                 `protobuf:"bytes,2,opt,name=member_name,json=memberName,proto3" json:"member_name,omitempty"`
+	// unix_ms is the time on the member's clock.
+	UnixMs int64 `protobuf:"varint,3,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
+	// sides is empty if the member does not use TLS.
+	Sides         []*TLSSide `protobuf:"bytes,4,rep,name=sides,proto3" json:"sides,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TLSStatusResponse) Reset() {
+	*x = TLSStatusResponse{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TLSStatusResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TLSStatusResponse) ProtoMessage() {}
+
+func (x *TLSStatusResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TLSStatusResponse.ProtoReflect.Descriptor instead.
+func (*TLSStatusResponse) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *TLSStatusResponse) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *TLSStatusResponse) GetMemberName() string {
+	if x != nil {
+		return x.MemberName
+	}
+	return ""
+}
+
+func (x *TLSStatusResponse) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
+}
+
+func (x *TLSStatusResponse) GetSides() []*TLSSide {
+	if x != nil {
+		return x.Sides
+	}
+	return nil
+}
+
+// TLSSide is a member's TLS configuration for either clients or peers.
+type TLSSide struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is client or peer.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// certificates are the ones that the member presents.
+	Certificates []*TLSCertificate `protobuf:"bytes,2,rep,name=certificates,proto3" json:"certificates,omitempty"`
+	TrustedCas   []*TrustedCA      `protobuf:"bytes,3,rep,name=trusted_cas,json=trustedCas,proto3" json:"trusted_cas,omitempty"`
+	// untrusted holds the open connections whose certificates are revoked or no longer lead to a trusted
+	// CA. Those of clients are closed within ten seconds, and those of peers stay open.
+	Untrusted     *TLSConnections `protobuf:"bytes,4,opt,name=untrusted,proto3" json:"untrusted,omitempty"`
+	Failures      []*TLSFailure   `protobuf:"bytes,5,rep,name=failures,proto3" json:"failures,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TLSSide) Reset() {
+	*x = TLSSide{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TLSSide) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TLSSide) ProtoMessage() {}
+
+func (x *TLSSide) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TLSSide.ProtoReflect.Descriptor instead.
+func (*TLSSide) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *TLSSide) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TLSSide) GetCertificates() []*TLSCertificate {
+	if x != nil {
+		return x.Certificates
+	}
+	return nil
+}
+
+func (x *TLSSide) GetTrustedCas() []*TrustedCA {
+	if x != nil {
+		return x.TrustedCas
+	}
+	return nil
+}
+
+func (x *TLSSide) GetUntrusted() *TLSConnections {
+	if x != nil {
+		return x.Untrusted
+	}
+	return nil
+}
+
+func (x *TLSSide) GetFailures() []*TLSFailure {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
+}
+
+type TLSCertificate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	File  string                 `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	// name is the common name, or the whole subject if there is none. The same goes for issuer.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// fingerprint is the SHA-256 digest of the certificate, in hexadecimal.
+	Fingerprint string `protobuf:"bytes,3,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	// expires_unix_ms is, for a member's own certificate, the earliest expiry in its chain.
+	ExpiresUnixMs int64  `protobuf:"varint,4,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"`
+	Issuer        string `protobuf:"bytes,5,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	// issuer_fingerprint identifies the trusted CA that a member's own certificate leads to, if any.
+	IssuerFingerprint string `protobuf:"bytes,6,opt,name=issuer_fingerprint,json=issuerFingerprint,proto3" json:"issuer_fingerprint,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *TLSCertificate) Reset() {
+	*x = TLSCertificate{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TLSCertificate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TLSCertificate) ProtoMessage() {}
+
+func (x *TLSCertificate) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TLSCertificate.ProtoReflect.Descriptor instead.
+func (*TLSCertificate) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *TLSCertificate) GetFile() string {
+	if x != nil {
+		return x.File
+	}
+	return ""
+}
+
+func (x *TLSCertificate) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TLSCertificate) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
+func (x *TLSCertificate) GetExpiresUnixMs() int64 {
+	if x != nil {
+		return x.ExpiresUnixMs
+	}
+	return 0
+}
+
+func (x *TLSCertificate) GetIssuer() string {
+	if x != nil {
+		return x.Issuer
+	}
+	return ""
+}
+
+func (x *TLSCertificate) GetIssuerFingerprint() string {
+	if x != nil {
+		return x.IssuerFingerprint
+	}
+	return ""
+}
+
+type TrustedCA struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Certificate *TLSCertificate        `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	// connections holds the incoming connections whose certificates lead to this CA. A peer's
+	// connections count under the certificate that it has presented most recently.
+	Connections   *TLSConnections `protobuf:"bytes,2,opt,name=connections,proto3" json:"connections,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrustedCA) Reset() {
+	*x = TrustedCA{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrustedCA) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrustedCA) ProtoMessage() {}
+
+func (x *TrustedCA) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrustedCA.ProtoReflect.Descriptor instead.
+func (*TrustedCA) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *TrustedCA) GetCertificate() *TLSCertificate {
+	if x != nil {
+		return x.Certificate
+	}
+	return nil
+}
+
+func (x *TrustedCA) GetConnections() *TLSConnections {
+	if x != nil {
+		return x.Connections
+	}
+	return nil
+}
+
+type TLSConnections struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Count int64                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// callers holds at most 100 entries, sorted by name.
+	Callers       []*TLSCaller `protobuf:"bytes,2,rep,name=callers,proto3" json:"callers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TLSConnections) Reset() {
+	*x = TLSConnections{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TLSConnections) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TLSConnections) ProtoMessage() {}
+
+func (x *TLSConnections) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TLSConnections.ProtoReflect.Descriptor instead.
+func (*TLSConnections) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *TLSConnections) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *TLSConnections) GetCallers() []*TLSCaller {
+	if x != nil {
+		return x.Callers
+	}
+	return nil
+}
+
+// TLSCaller stands for the connections from one address with one common name.
+type TLSCaller struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// address is an IP address, or empty for a Unix socket.
+	Address     string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Connections int64  `protobuf:"varint,3,opt,name=connections,proto3" json:"connections,omitempty"`
+	// reason says why the certificate is not trusted.
+	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TLSCaller) Reset() {
+	*x = TLSCaller{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TLSCaller) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TLSCaller) ProtoMessage() {}
+
+func (x *TLSCaller) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TLSCaller.ProtoReflect.Descriptor instead.
+func (*TLSCaller) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *TLSCaller) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TLSCaller) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *TLSCaller) GetConnections() int64 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
+}
+
+func (x *TLSCaller) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// TLSFailure is a file that has changed and cannot be loaded.
+type TLSFailure struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	File  string                 `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	Error string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	// effect says what happens until the file is corrected.
+	Effect        string `protobuf:"bytes,3,opt,name=effect,proto3" json:"effect,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TLSFailure) Reset() {
+	*x = TLSFailure{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TLSFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TLSFailure) ProtoMessage() {}
+
+func (x *TLSFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TLSFailure.ProtoReflect.Descriptor instead.
+func (*TLSFailure) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *TLSFailure) GetFile() string {
+	if x != nil {
+		return x.File
+	}
+	return ""
+}
+
+func (x *TLSFailure) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *TLSFailure) GetEffect() string {
+	if x != nil {
+		return x.Effect
+	}
+	return ""
+}
+
 type ScrubStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2200,7 +2715,7 @@ type ScrubStatusRequest struct {
 
 func (x *ScrubStatusRequest) Reset() {
 	*x = ScrubStatusRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2212,7 +2727,7 @@ func (x *ScrubStatusRequest) String() string {
 func (*ScrubStatusRequest) ProtoMessage() {}
 
 func (x *ScrubStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2225,7 +2740,7 @@ func (x *ScrubStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatusRequest.ProtoReflect.Descriptor instead.
 func (*ScrubStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{32}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{40}
 }
 
 type ScrubStatusResponse struct {
@@ -2252,7 +2767,7 @@ type ScrubStatusResponse struct {
 
 func (x *ScrubStatusResponse) Reset() {
 	*x = ScrubStatusResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2264,7 +2779,7 @@ func (x *ScrubStatusResponse) String() string {
 func (*ScrubStatusResponse) ProtoMessage() {}
 
 func (x *ScrubStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2277,7 +2792,7 @@ func (x *ScrubStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatusResponse.ProtoReflect.Descriptor instead.
 func (*ScrubStatusResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{33}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ScrubStatusResponse) GetMemberId() uint64 {
@@ -2358,7 +2873,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2370,7 +2885,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2383,7 +2898,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{34}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Damage) GetUnixMs() int64 {
@@ -2429,7 +2944,7 @@ type ScrubNowRequest struct {
 
 func (x *ScrubNowRequest) Reset() {
 	*x = ScrubNowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2441,7 +2956,7 @@ func (x *ScrubNowRequest) String() string {
 func (*ScrubNowRequest) ProtoMessage() {}
 
 func (x *ScrubNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2454,7 +2969,7 @@ func (x *ScrubNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNowRequest.ProtoReflect.Descriptor instead.
 func (*ScrubNowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{35}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{43}
 }
 
 type ScrubNowResponse struct {
@@ -2466,7 +2981,7 @@ type ScrubNowResponse struct {
 
 func (x *ScrubNowResponse) Reset() {
 	*x = ScrubNowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2478,7 +2993,7 @@ func (x *ScrubNowResponse) String() string {
 func (*ScrubNowResponse) ProtoMessage() {}
 
 func (x *ScrubNowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +3006,7 @@ func (x *ScrubNowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNowResponse.ProtoReflect.Descriptor instead.
 func (*ScrubNowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{36}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ScrubNowResponse) GetMemberId() uint64 {
@@ -2509,7 +3024,7 @@ type AdmissionRequest struct {
 
 func (x *AdmissionRequest) Reset() {
 	*x = AdmissionRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2521,7 +3036,7 @@ func (x *AdmissionRequest) String() string {
 func (*AdmissionRequest) ProtoMessage() {}
 
 func (x *AdmissionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2534,7 +3049,7 @@ func (x *AdmissionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionRequest.ProtoReflect.Descriptor instead.
 func (*AdmissionRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{37}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{45}
 }
 
 type AdmissionResponse struct {
@@ -2559,7 +3074,7 @@ type AdmissionResponse struct {
 
 func (x *AdmissionResponse) Reset() {
 	*x = AdmissionResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2571,7 +3086,7 @@ func (x *AdmissionResponse) String() string {
 func (*AdmissionResponse) ProtoMessage() {}
 
 func (x *AdmissionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2584,7 +3099,7 @@ func (x *AdmissionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionResponse.ProtoReflect.Descriptor instead.
 func (*AdmissionResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{38}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AdmissionResponse) GetMemberId() uint64 {
@@ -2664,7 +3179,7 @@ type AdmissionLane struct {
 
 func (x *AdmissionLane) Reset() {
 	*x = AdmissionLane{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2676,7 +3191,7 @@ func (x *AdmissionLane) String() string {
 func (*AdmissionLane) ProtoMessage() {}
 
 func (x *AdmissionLane) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2689,7 +3204,7 @@ func (x *AdmissionLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionLane.ProtoReflect.Descriptor instead.
 func (*AdmissionLane) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{39}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AdmissionLane) GetName() string {
@@ -2741,7 +3256,7 @@ type AdmissionClient struct {
 
 func (x *AdmissionClient) Reset() {
 	*x = AdmissionClient{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2753,7 +3268,7 @@ func (x *AdmissionClient) String() string {
 func (*AdmissionClient) ProtoMessage() {}
 
 func (x *AdmissionClient) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2766,7 +3281,7 @@ func (x *AdmissionClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionClient.ProtoReflect.Descriptor instead.
 func (*AdmissionClient) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{40}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *AdmissionClient) GetName() string {
@@ -2835,7 +3350,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2847,7 +3362,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2860,7 +3375,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{41}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Refusal) GetUnixMs() int64 {
@@ -2927,7 +3442,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2939,7 +3454,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[42]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2952,7 +3467,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{42}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Limit) GetName() string {
@@ -3048,7 +3563,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3060,7 +3575,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[43]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3073,7 +3588,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{43}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *UsageRequest) GetPrefix() []byte {
@@ -3150,7 +3665,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3162,7 +3677,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[44]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3175,7 +3690,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{44}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *UsageResponse) GetMemberId() uint64 {
@@ -3286,7 +3801,7 @@ type UsageGroup struct {
 
 func (x *UsageGroup) Reset() {
 	*x = UsageGroup{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3298,7 +3813,7 @@ func (x *UsageGroup) String() string {
 func (*UsageGroup) ProtoMessage() {}
 
 func (x *UsageGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[45]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3311,7 +3826,7 @@ func (x *UsageGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageGroup.ProtoReflect.Descriptor instead.
 func (*UsageGroup) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{45}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UsageGroup) GetName() string {
@@ -3374,7 +3889,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3386,7 +3901,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[46]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3399,7 +3914,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{46}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *TopRequest) GetLimit() int32 {
@@ -3434,7 +3949,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[47]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3446,7 +3961,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[47]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3459,7 +3974,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{47}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *TopResponse) GetMemberId() uint64 {
@@ -3575,7 +4090,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[48]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3587,7 +4102,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[48]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3600,7 +4115,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{48}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Work) GetName() string {
@@ -3753,7 +4268,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[49]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3765,7 +4280,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[49]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3778,7 +4293,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{49}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SlowRequest) GetLimit() int32 {
@@ -3800,7 +4315,7 @@ type SlowResponse struct {
 
 func (x *SlowResponse) Reset() {
 	*x = SlowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[50]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3812,7 +4327,7 @@ func (x *SlowResponse) String() string {
 func (*SlowResponse) ProtoMessage() {}
 
 func (x *SlowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[50]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3825,7 +4340,7 @@ func (x *SlowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowResponse.ProtoReflect.Descriptor instead.
 func (*SlowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{50}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SlowResponse) GetMemberId() uint64 {
@@ -3878,7 +4393,7 @@ type SlowCall struct {
 
 func (x *SlowCall) Reset() {
 	*x = SlowCall{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[51]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3890,7 +4405,7 @@ func (x *SlowCall) String() string {
 func (*SlowCall) ProtoMessage() {}
 
 func (x *SlowCall) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[51]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3903,7 +4418,7 @@ func (x *SlowCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowCall.ProtoReflect.Descriptor instead.
 func (*SlowCall) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{51}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SlowCall) GetUnixMs() int64 {
@@ -4000,7 +4515,7 @@ type RelayResponse_Field struct {
 
 func (x *RelayResponse_Field) Reset() {
 	*x = RelayResponse_Field{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[52]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4012,7 +4527,7 @@ func (x *RelayResponse_Field) String() string {
 func (*RelayResponse_Field) ProtoMessage() {}
 
 func (x *RelayResponse_Field) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[52]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4214,7 +4729,44 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\x11BackupReadRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"(\n" +
 	"\x12BackupReadResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\x14\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\x12\n" +
+	"\x10TLSStatusRequest\"\x95\x01\n" +
+	"\x11TLSStatusResponse\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x1f\n" +
+	"\vmember_name\x18\x02 \x01(\tR\n" +
+	"memberName\x12\x17\n" +
+	"\aunix_ms\x18\x03 \x01(\x03R\x06unixMs\x12)\n" +
+	"\x05sides\x18\x04 \x03(\v2\x13.keelson.v1.TLSSideR\x05sides\"\x83\x02\n" +
+	"\aTLSSide\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
+	"\fcertificates\x18\x02 \x03(\v2\x1a.keelson.v1.TLSCertificateR\fcertificates\x126\n" +
+	"\vtrusted_cas\x18\x03 \x03(\v2\x15.keelson.v1.TrustedCAR\n" +
+	"trustedCas\x128\n" +
+	"\tuntrusted\x18\x04 \x01(\v2\x1a.keelson.v1.TLSConnectionsR\tuntrusted\x122\n" +
+	"\bfailures\x18\x05 \x03(\v2\x16.keelson.v1.TLSFailureR\bfailures\"\xc9\x01\n" +
+	"\x0eTLSCertificate\x12\x12\n" +
+	"\x04file\x18\x01 \x01(\tR\x04file\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
+	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint\x12&\n" +
+	"\x0fexpires_unix_ms\x18\x04 \x01(\x03R\rexpiresUnixMs\x12\x16\n" +
+	"\x06issuer\x18\x05 \x01(\tR\x06issuer\x12-\n" +
+	"\x12issuer_fingerprint\x18\x06 \x01(\tR\x11issuerFingerprint\"\x87\x01\n" +
+	"\tTrustedCA\x12<\n" +
+	"\vcertificate\x18\x01 \x01(\v2\x1a.keelson.v1.TLSCertificateR\vcertificate\x12<\n" +
+	"\vconnections\x18\x02 \x01(\v2\x1a.keelson.v1.TLSConnectionsR\vconnections\"W\n" +
+	"\x0eTLSConnections\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x03R\x05count\x12/\n" +
+	"\acallers\x18\x02 \x03(\v2\x15.keelson.v1.TLSCallerR\acallers\"s\n" +
+	"\tTLSCaller\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12 \n" +
+	"\vconnections\x18\x03 \x01(\x03R\vconnections\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"N\n" +
+	"\n" +
+	"TLSFailure\x12\x12\n" +
+	"\x04file\x18\x01 \x01(\tR\x04file\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x16\n" +
+	"\x06effect\x18\x03 \x01(\tR\x06effect\"\x14\n" +
 	"\x12ScrubStatusRequest\"\xc1\x02\n" +
 	"\x13ScrubStatusResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12(\n" +
@@ -4381,7 +4933,7 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"applyingUs\x12\x1d\n" +
 	"\n" +
 	"reading_us\x18\v \x01(\x03R\treadingUs\x12\x12\n" +
-	"\x04keys\x18\f \x01(\x03R\x04keys2\xf4\v\n" +
+	"\x04keys\x18\f \x01(\x03R\x04keys2\xc0\f\n" +
 	"\n" +
 	"Operations\x12A\n" +
 	"\x06Survey\x12\x19.keelson.v1.SurveyRequest\x1a\x1a.keelson.v1.SurveyResponse\"\x00\x12>\n" +
@@ -4404,6 +4956,7 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"BackupRead\x12\x1d.keelson.v1.BackupReadRequest\x1a\x1e.keelson.v1.BackupReadResponse\"\x000\x01\x12P\n" +
 	"\vScrubStatus\x12\x1e.keelson.v1.ScrubStatusRequest\x1a\x1f.keelson.v1.ScrubStatusResponse\"\x00\x12G\n" +
 	"\bScrubNow\x12\x1b.keelson.v1.ScrubNowRequest\x1a\x1c.keelson.v1.ScrubNowResponse\"\x00\x12J\n" +
+	"\tTLSStatus\x12\x1c.keelson.v1.TLSStatusRequest\x1a\x1d.keelson.v1.TLSStatusResponse\"\x00\x12J\n" +
 	"\tAdmission\x12\x1c.keelson.v1.AdmissionRequest\x1a\x1d.keelson.v1.AdmissionResponse\"\x00\x12>\n" +
 	"\x05Usage\x12\x18.keelson.v1.UsageRequest\x1a\x19.keelson.v1.UsageResponse\"\x00\x128\n" +
 	"\x03Top\x12\x16.keelson.v1.TopRequest\x1a\x17.keelson.v1.TopResponse\"\x00\x12;\n" +
@@ -4422,7 +4975,7 @@ func file_api_keelson_v1_operations_proto_rawDescGZIP() []byte {
 }
 
 var file_api_keelson_v1_operations_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
+var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_api_keelson_v1_operations_proto_goTypes = []any{
 	(EncryptionStatusResponse_State)(0), // 0: keelson.v1.EncryptionStatusResponse.State
 	(Event_Kind)(0),                     // 1: keelson.v1.Event.Kind
@@ -4458,32 +5011,40 @@ var file_api_keelson_v1_operations_proto_goTypes = []any{
 	(*BackupObject)(nil),                // 31: keelson.v1.BackupObject
 	(*BackupReadRequest)(nil),           // 32: keelson.v1.BackupReadRequest
 	(*BackupReadResponse)(nil),          // 33: keelson.v1.BackupReadResponse
-	(*ScrubStatusRequest)(nil),          // 34: keelson.v1.ScrubStatusRequest
-	(*ScrubStatusResponse)(nil),         // 35: keelson.v1.ScrubStatusResponse
-	(*Damage)(nil),                      // 36: keelson.v1.Damage
-	(*ScrubNowRequest)(nil),             // 37: keelson.v1.ScrubNowRequest
-	(*ScrubNowResponse)(nil),            // 38: keelson.v1.ScrubNowResponse
-	(*AdmissionRequest)(nil),            // 39: keelson.v1.AdmissionRequest
-	(*AdmissionResponse)(nil),           // 40: keelson.v1.AdmissionResponse
-	(*AdmissionLane)(nil),               // 41: keelson.v1.AdmissionLane
-	(*AdmissionClient)(nil),             // 42: keelson.v1.AdmissionClient
-	(*Refusal)(nil),                     // 43: keelson.v1.Refusal
-	(*Limit)(nil),                       // 44: keelson.v1.Limit
-	(*UsageRequest)(nil),                // 45: keelson.v1.UsageRequest
-	(*UsageResponse)(nil),               // 46: keelson.v1.UsageResponse
-	(*UsageGroup)(nil),                  // 47: keelson.v1.UsageGroup
-	(*TopRequest)(nil),                  // 48: keelson.v1.TopRequest
-	(*TopResponse)(nil),                 // 49: keelson.v1.TopResponse
-	(*Work)(nil),                        // 50: keelson.v1.Work
-	(*SlowRequest)(nil),                 // 51: keelson.v1.SlowRequest
-	(*SlowResponse)(nil),                // 52: keelson.v1.SlowResponse
-	(*SlowCall)(nil),                    // 53: keelson.v1.SlowCall
-	(*RelayResponse_Field)(nil),         // 54: keelson.v1.RelayResponse.Field
-	(*SurveyRequest)(nil),               // 55: keelson.v1.SurveyRequest
-	(*SurveyResponse)(nil),              // 56: keelson.v1.SurveyResponse
+	(*TLSStatusRequest)(nil),            // 34: keelson.v1.TLSStatusRequest
+	(*TLSStatusResponse)(nil),           // 35: keelson.v1.TLSStatusResponse
+	(*TLSSide)(nil),                     // 36: keelson.v1.TLSSide
+	(*TLSCertificate)(nil),              // 37: keelson.v1.TLSCertificate
+	(*TrustedCA)(nil),                   // 38: keelson.v1.TrustedCA
+	(*TLSConnections)(nil),              // 39: keelson.v1.TLSConnections
+	(*TLSCaller)(nil),                   // 40: keelson.v1.TLSCaller
+	(*TLSFailure)(nil),                  // 41: keelson.v1.TLSFailure
+	(*ScrubStatusRequest)(nil),          // 42: keelson.v1.ScrubStatusRequest
+	(*ScrubStatusResponse)(nil),         // 43: keelson.v1.ScrubStatusResponse
+	(*Damage)(nil),                      // 44: keelson.v1.Damage
+	(*ScrubNowRequest)(nil),             // 45: keelson.v1.ScrubNowRequest
+	(*ScrubNowResponse)(nil),            // 46: keelson.v1.ScrubNowResponse
+	(*AdmissionRequest)(nil),            // 47: keelson.v1.AdmissionRequest
+	(*AdmissionResponse)(nil),           // 48: keelson.v1.AdmissionResponse
+	(*AdmissionLane)(nil),               // 49: keelson.v1.AdmissionLane
+	(*AdmissionClient)(nil),             // 50: keelson.v1.AdmissionClient
+	(*Refusal)(nil),                     // 51: keelson.v1.Refusal
+	(*Limit)(nil),                       // 52: keelson.v1.Limit
+	(*UsageRequest)(nil),                // 53: keelson.v1.UsageRequest
+	(*UsageResponse)(nil),               // 54: keelson.v1.UsageResponse
+	(*UsageGroup)(nil),                  // 55: keelson.v1.UsageGroup
+	(*TopRequest)(nil),                  // 56: keelson.v1.TopRequest
+	(*TopResponse)(nil),                 // 57: keelson.v1.TopResponse
+	(*Work)(nil),                        // 58: keelson.v1.Work
+	(*SlowRequest)(nil),                 // 59: keelson.v1.SlowRequest
+	(*SlowResponse)(nil),                // 60: keelson.v1.SlowResponse
+	(*SlowCall)(nil),                    // 61: keelson.v1.SlowCall
+	(*RelayResponse_Field)(nil),         // 62: keelson.v1.RelayResponse.Field
+	(*SurveyRequest)(nil),               // 63: keelson.v1.SurveyRequest
+	(*SurveyResponse)(nil),              // 64: keelson.v1.SurveyResponse
 }
 var file_api_keelson_v1_operations_proto_depIdxs = []int32{
-	54, // 0: keelson.v1.RelayResponse.trailer:type_name -> keelson.v1.RelayResponse.Field
+	62, // 0: keelson.v1.RelayResponse.trailer:type_name -> keelson.v1.RelayResponse.Field
 	0,  // 1: keelson.v1.EncryptionStatusResponse.state:type_name -> keelson.v1.EncryptionStatusResponse.State
 	12, // 2: keelson.v1.HistoryResponse.versions:type_name -> keelson.v1.KeyVersion
 	15, // 3: keelson.v1.SearchKeysResponse.keys:type_name -> keelson.v1.FoundKey
@@ -4493,63 +5054,73 @@ var file_api_keelson_v1_operations_proto_depIdxs = []int32{
 	24, // 7: keelson.v1.BackupStatusResponse.gaps:type_name -> keelson.v1.BackupGap
 	23, // 8: keelson.v1.BackupCheckResponse.status:type_name -> keelson.v1.BackupStatusResponse
 	31, // 9: keelson.v1.BackupObjectsResponse.objects:type_name -> keelson.v1.BackupObject
-	36, // 10: keelson.v1.ScrubStatusResponse.damage:type_name -> keelson.v1.Damage
-	41, // 11: keelson.v1.AdmissionResponse.lanes:type_name -> keelson.v1.AdmissionLane
-	42, // 12: keelson.v1.AdmissionResponse.clients:type_name -> keelson.v1.AdmissionClient
-	44, // 13: keelson.v1.AdmissionResponse.limits:type_name -> keelson.v1.Limit
-	43, // 14: keelson.v1.AdmissionClient.refusals:type_name -> keelson.v1.Refusal
-	47, // 15: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
-	47, // 16: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
-	50, // 17: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
-	50, // 18: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
-	50, // 19: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
-	50, // 20: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
-	53, // 21: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
-	55, // 22: keelson.v1.Operations.Survey:input_type -> keelson.v1.SurveyRequest
-	2,  // 23: keelson.v1.Operations.Relay:input_type -> keelson.v1.RelayRequest
-	4,  // 24: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
-	6,  // 25: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
-	8,  // 26: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
-	10, // 27: keelson.v1.Operations.History:input_type -> keelson.v1.HistoryRequest
-	13, // 28: keelson.v1.Operations.SearchKeys:input_type -> keelson.v1.SearchKeysRequest
-	16, // 29: keelson.v1.Operations.Series:input_type -> keelson.v1.SeriesRequest
-	20, // 30: keelson.v1.Operations.ConsoleCode:input_type -> keelson.v1.ConsoleCodeRequest
-	22, // 31: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
-	25, // 32: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
-	27, // 33: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
-	29, // 34: keelson.v1.Operations.BackupObjects:input_type -> keelson.v1.BackupObjectsRequest
-	32, // 35: keelson.v1.Operations.BackupRead:input_type -> keelson.v1.BackupReadRequest
-	34, // 36: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
-	37, // 37: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
-	39, // 38: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
-	45, // 39: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
-	48, // 40: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
-	51, // 41: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
-	56, // 42: keelson.v1.Operations.Survey:output_type -> keelson.v1.SurveyResponse
-	3,  // 43: keelson.v1.Operations.Relay:output_type -> keelson.v1.RelayResponse
-	5,  // 44: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
-	7,  // 45: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
-	9,  // 46: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
-	11, // 47: keelson.v1.Operations.History:output_type -> keelson.v1.HistoryResponse
-	14, // 48: keelson.v1.Operations.SearchKeys:output_type -> keelson.v1.SearchKeysResponse
-	17, // 49: keelson.v1.Operations.Series:output_type -> keelson.v1.SeriesResponse
-	21, // 50: keelson.v1.Operations.ConsoleCode:output_type -> keelson.v1.ConsoleCodeResponse
-	23, // 51: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
-	26, // 52: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
-	28, // 53: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
-	30, // 54: keelson.v1.Operations.BackupObjects:output_type -> keelson.v1.BackupObjectsResponse
-	33, // 55: keelson.v1.Operations.BackupRead:output_type -> keelson.v1.BackupReadResponse
-	35, // 56: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
-	38, // 57: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
-	40, // 58: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
-	46, // 59: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
-	49, // 60: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
-	52, // 61: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
-	42, // [42:62] is the sub-list for method output_type
-	22, // [22:42] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	36, // 10: keelson.v1.TLSStatusResponse.sides:type_name -> keelson.v1.TLSSide
+	37, // 11: keelson.v1.TLSSide.certificates:type_name -> keelson.v1.TLSCertificate
+	38, // 12: keelson.v1.TLSSide.trusted_cas:type_name -> keelson.v1.TrustedCA
+	39, // 13: keelson.v1.TLSSide.untrusted:type_name -> keelson.v1.TLSConnections
+	41, // 14: keelson.v1.TLSSide.failures:type_name -> keelson.v1.TLSFailure
+	37, // 15: keelson.v1.TrustedCA.certificate:type_name -> keelson.v1.TLSCertificate
+	39, // 16: keelson.v1.TrustedCA.connections:type_name -> keelson.v1.TLSConnections
+	40, // 17: keelson.v1.TLSConnections.callers:type_name -> keelson.v1.TLSCaller
+	44, // 18: keelson.v1.ScrubStatusResponse.damage:type_name -> keelson.v1.Damage
+	49, // 19: keelson.v1.AdmissionResponse.lanes:type_name -> keelson.v1.AdmissionLane
+	50, // 20: keelson.v1.AdmissionResponse.clients:type_name -> keelson.v1.AdmissionClient
+	52, // 21: keelson.v1.AdmissionResponse.limits:type_name -> keelson.v1.Limit
+	51, // 22: keelson.v1.AdmissionClient.refusals:type_name -> keelson.v1.Refusal
+	55, // 23: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
+	55, // 24: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
+	58, // 25: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
+	58, // 26: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
+	58, // 27: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
+	58, // 28: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
+	61, // 29: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
+	63, // 30: keelson.v1.Operations.Survey:input_type -> keelson.v1.SurveyRequest
+	2,  // 31: keelson.v1.Operations.Relay:input_type -> keelson.v1.RelayRequest
+	4,  // 32: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
+	6,  // 33: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
+	8,  // 34: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
+	10, // 35: keelson.v1.Operations.History:input_type -> keelson.v1.HistoryRequest
+	13, // 36: keelson.v1.Operations.SearchKeys:input_type -> keelson.v1.SearchKeysRequest
+	16, // 37: keelson.v1.Operations.Series:input_type -> keelson.v1.SeriesRequest
+	20, // 38: keelson.v1.Operations.ConsoleCode:input_type -> keelson.v1.ConsoleCodeRequest
+	22, // 39: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
+	25, // 40: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
+	27, // 41: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
+	29, // 42: keelson.v1.Operations.BackupObjects:input_type -> keelson.v1.BackupObjectsRequest
+	32, // 43: keelson.v1.Operations.BackupRead:input_type -> keelson.v1.BackupReadRequest
+	42, // 44: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
+	45, // 45: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
+	34, // 46: keelson.v1.Operations.TLSStatus:input_type -> keelson.v1.TLSStatusRequest
+	47, // 47: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
+	53, // 48: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
+	56, // 49: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
+	59, // 50: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
+	64, // 51: keelson.v1.Operations.Survey:output_type -> keelson.v1.SurveyResponse
+	3,  // 52: keelson.v1.Operations.Relay:output_type -> keelson.v1.RelayResponse
+	5,  // 53: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
+	7,  // 54: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
+	9,  // 55: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
+	11, // 56: keelson.v1.Operations.History:output_type -> keelson.v1.HistoryResponse
+	14, // 57: keelson.v1.Operations.SearchKeys:output_type -> keelson.v1.SearchKeysResponse
+	17, // 58: keelson.v1.Operations.Series:output_type -> keelson.v1.SeriesResponse
+	21, // 59: keelson.v1.Operations.ConsoleCode:output_type -> keelson.v1.ConsoleCodeResponse
+	23, // 60: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
+	26, // 61: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
+	28, // 62: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
+	30, // 63: keelson.v1.Operations.BackupObjects:output_type -> keelson.v1.BackupObjectsResponse
+	33, // 64: keelson.v1.Operations.BackupRead:output_type -> keelson.v1.BackupReadResponse
+	43, // 65: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
+	46, // 66: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
+	35, // 67: keelson.v1.Operations.TLSStatus:output_type -> keelson.v1.TLSStatusResponse
+	48, // 68: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
+	54, // 69: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
+	57, // 70: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
+	60, // 71: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
+	51, // [51:72] is the sub-list for method output_type
+	30, // [30:51] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_api_keelson_v1_operations_proto_init() }
@@ -4564,7 +5135,7 @@ func file_api_keelson_v1_operations_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_keelson_v1_operations_proto_rawDesc), len(file_api_keelson_v1_operations_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   53,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -38,6 +38,7 @@ const (
 	Operations_BackupRead_FullMethodName       = "/keelson.v1.Operations/BackupRead"
 	Operations_ScrubStatus_FullMethodName      = "/keelson.v1.Operations/ScrubStatus"
 	Operations_ScrubNow_FullMethodName         = "/keelson.v1.Operations/ScrubNow"
+	Operations_TLSStatus_FullMethodName        = "/keelson.v1.Operations/TLSStatus"
 	Operations_Admission_FullMethodName        = "/keelson.v1.Operations/Admission"
 	Operations_Usage_FullMethodName            = "/keelson.v1.Operations/Usage"
 	Operations_Top_FullMethodName              = "/keelson.v1.Operations/Top"
@@ -98,6 +99,8 @@ type OperationsClient interface {
 	ScrubStatus(ctx context.Context, in *ScrubStatusRequest, opts ...grpc.CallOption) (*ScrubStatusResponse, error)
 	// ScrubNow starts verifying all files in the background, unless a scrub is already running.
 	ScrubNow(ctx context.Context, in *ScrubNowRequest, opts ...grpc.CallOption) (*ScrubNowResponse, error)
+	// TLSStatus reports the member's certificates, the CAs that it trusts, and who uses each CA.
+	TLSStatus(ctx context.Context, in *TLSStatusRequest, opts ...grpc.CallOption) (*TLSStatusResponse, error)
 	// Admission reports which clients are queued or rejected and which limits are active.
 	Admission(ctx context.Context, in *AdmissionRequest, opts ...grpc.CallOption) (*AdmissionResponse, error)
 	// Usage reports which keys use the member's space. It reads no values, and works even when the
@@ -295,6 +298,16 @@ func (c *operationsClient) ScrubNow(ctx context.Context, in *ScrubNowRequest, op
 	return out, nil
 }
 
+func (c *operationsClient) TLSStatus(ctx context.Context, in *TLSStatusRequest, opts ...grpc.CallOption) (*TLSStatusResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TLSStatusResponse)
+	err := c.cc.Invoke(ctx, Operations_TLSStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *operationsClient) Admission(ctx context.Context, in *AdmissionRequest, opts ...grpc.CallOption) (*AdmissionResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(AdmissionResponse)
@@ -389,6 +402,8 @@ type OperationsServer interface {
 	ScrubStatus(context.Context, *ScrubStatusRequest) (*ScrubStatusResponse, error)
 	// ScrubNow starts verifying all files in the background, unless a scrub is already running.
 	ScrubNow(context.Context, *ScrubNowRequest) (*ScrubNowResponse, error)
+	// TLSStatus reports the member's certificates, the CAs that it trusts, and who uses each CA.
+	TLSStatus(context.Context, *TLSStatusRequest) (*TLSStatusResponse, error)
 	// Admission reports which clients are queued or rejected and which limits are active.
 	Admission(context.Context, *AdmissionRequest) (*AdmissionResponse, error)
 	// Usage reports which keys use the member's space. It reads no values, and works even when the
@@ -455,6 +470,9 @@ func (UnimplementedOperationsServer) ScrubStatus(context.Context, *ScrubStatusRe
 }
 func (UnimplementedOperationsServer) ScrubNow(context.Context, *ScrubNowRequest) (*ScrubNowResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ScrubNow not implemented")
+}
+func (UnimplementedOperationsServer) TLSStatus(context.Context, *TLSStatusRequest) (*TLSStatusResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method TLSStatus not implemented")
 }
 func (UnimplementedOperationsServer) Admission(context.Context, *AdmissionRequest) (*AdmissionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Admission not implemented")
@@ -763,6 +781,24 @@ func _Operations_ScrubNow_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Operations_TLSStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TLSStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperationsServer).TLSStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operations_TLSStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperationsServer).TLSStatus(ctx, req.(*TLSStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Operations_Admission_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(AdmissionRequest)
 	if err := dec(in); err != nil {
@@ -897,6 +933,10 @@ var Operations_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ScrubNow",
 			Handler:    _Operations_ScrubNow_Handler,
+		},
+		{
+			MethodName: "TLSStatus",
+			Handler:    _Operations_TLSStatus_Handler,
 		},
 		{
 			MethodName: "Admission",

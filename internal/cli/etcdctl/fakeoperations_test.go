@@ -137,6 +137,43 @@ func (o *fakeOperations) ScrubStatus(
 	return fakeScrubs[(len(o.fake.mu.calls)-1)%len(fakeScrubs)], nil
 }
 
+func (o *fakeOperations) TLSStatus(
+	_ context.Context,
+	r *keelsonv1.TLSStatusRequest,
+) (*keelsonv1.TLSStatusResponse, error) {
+	o.fake.note("TLSStatus", r)
+	const now, year = 1_798_000_000_000, 365 * 24 * 3600 * 1000
+	own := []*keelsonv1.TLSCertificate{{
+		File: "tls.crt", Name: "m1", Fingerprint: "5d11c0ffee", ExpiresUnixMs: now + year,
+		Issuer: "new-ca", IssuerFingerprint: "77c2be0042",
+	}}
+	oldCA := &keelsonv1.TLSCertificate{File: "ca.crt", Name: "old-ca", Fingerprint: "3f9a01beef", ExpiresUnixMs: now - 1}
+	newCA := &keelsonv1.TLSCertificate{
+		File: "ca.crt", Name: "new-ca", Fingerprint: "77c2be0042", ExpiresUnixMs: now + 10*year,
+	}
+	clients := &keelsonv1.TLSConnections{Count: 41, Callers: []*keelsonv1.TLSCaller{
+		{Name: "api\x1b[2J", Address: "10.0.7.12", Connections: 39},
+		{Name: "backup", Connections: 1},
+		{Name: "root", Address: "10.0.7.30", Connections: 1},
+	}}
+	peers := &keelsonv1.TLSConnections{Count: 3, Callers: []*keelsonv1.TLSCaller{
+		{Name: "m2", Address: "10.0.0.2", Connections: 3, Reason: "revoked"},
+	}}
+	return &keelsonv1.TLSStatusResponse{MemberId: 1, MemberName: "m1", UnixMs: now, Sides: []*keelsonv1.TLSSide{
+		{
+			Name: "client", Certificates: own,
+			TrustedCas: []*keelsonv1.TrustedCA{{Certificate: oldCA}, {Certificate: newCA, Connections: clients}},
+			Failures: []*keelsonv1.TLSFailure{
+				{
+					File: "ca.crt", Error: "a certificate is damaged or incomplete",
+					Effect: "the previous CAs stay in force",
+				},
+			},
+		},
+		{Name: "peer", Certificates: own, TrustedCas: []*keelsonv1.TrustedCA{{Certificate: newCA}}, Untrusted: peers},
+	}}, nil
+}
+
 func (o *fakeOperations) ScrubNow(
 	_ context.Context,
 	r *keelsonv1.ScrubNowRequest,

@@ -62,6 +62,7 @@ var formatMatrix = []struct{ formats, line string }{
 	{"sj", "cluster recover --yes"},
 	{"sjft", "scrub status"},
 	{"sjft", "scrub now"},
+	{"sjft", "tls status"},
 	{"fixed", "compaction 5"},
 	{"fixed", "defrag"},
 	{"fixed", "snapshot save $DIR/s.db"},

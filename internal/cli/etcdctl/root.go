@@ -70,6 +70,7 @@ func rootCommand(c *ctl) *cobra.Command {
 		encryptionCommand(c),
 		backupCommand(c),
 		scrubCommand(c),
+		tlsCommand(c),
 		duCommand(c),
 		topCommand(c),
 		slowCommand(c),

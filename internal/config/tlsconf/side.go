@@ -4,13 +4,12 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
-	"fmt"
 	"io/fs"
 	"net"
 	"strings"
-	"time"
+	"sync"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 
@@ -47,8 +46,19 @@ type Side struct {
 	low     uint16
 	high    uint16
 	suites  []uint16
-	caPool  *x509.CertPool // if nil, the system's CAs are used
-	showing bool           // whether there is a certificate to present
+	showing bool // whether there is a certificate to present
+	sources []*source
+
+	refreshing sync.Mutex // serializes Refresh, which is the only writer of trust after Open
+	trust      atomic.Pointer[trust]
+
+	mu struct {
+		sync.Mutex                      // never held while a file is read
+		own        map[string]*identity // by certificate file
+		failures   map[*source]Failure
+		conns      map[*tracked]bool
+		leaving    map[*tracked]bool // the connections that are to be closed
+	}
 }
 
 // Open reads the CA files and checks that the certificates and keys are currently valid. If no certificate is
@@ -65,15 +75,22 @@ func Open(o Options) (*Side, error) {
 	if s.suites, err = o.Policy.Suites(); err != nil {
 		return nil, err
 	}
+	s.mu.own, s.mu.failures = map[string]*identity{}, map[*source]Failure{}
+	s.mu.conns, s.mu.leaving = map[*tracked]bool{}, map[*tracked]bool{}
+	s.trust.Store(&trust{dialing: s.client(nil)})
 	if s.showing {
-		if _, err := s.load(o.Files.CertFile, o.Files.KeyFile); err != nil {
+		if err := s.watchCertificate(o.Files.CertFile, o.Files.KeyFile); err != nil {
 			return nil, s.unusable(err, "cert-file", "key-file")
 		}
 	}
-	if o.Files.ClientCertFile != "" {
-		if _, err := s.load(o.Files.ClientCertFile, o.Files.ClientKeyFile); err != nil {
+	sameFiles := o.Files.ClientCertFile == o.Files.CertFile && o.Files.ClientKeyFile == o.Files.KeyFile
+	if o.Files.ClientCertFile != "" && !sameFiles {
+		if err := s.watchCertificate(o.Files.ClientCertFile, o.Files.ClientKeyFile); err != nil {
 			return nil, s.unusable(err, "client-cert-file", "client-key-file")
 		}
+	}
+	if o.Files.CRLFile != "" {
+		s.watchRevocations(o.Files.CRLFile)
 	}
 	if o.Files.TrustedCAFile == "" {
 		return s, nil
@@ -83,7 +100,7 @@ func Open(o Options) (*Side, error) {
 		zap.Strings("cs", []string{o.Files.TrustedCAFile}),
 		zap.Stringer("tlsinfo", o.Files),
 	)
-	if s.caPool, err = s.loadCAs(o.Files.TrustedCAFile); err != nil {
+	if err := s.watchCAs(o.Files.TrustedCAFile); err != nil {
 		return nil, s.unusable(err, "trusted-ca-file")
 	}
 	return s, nil
@@ -109,35 +126,12 @@ func (s *Side) unusable(err error, names ...string) error {
 // Showing reports whether the Side has a certificate to present, which Server requires.
 func (s *Side) Showing() bool { return s.showing }
 
-// Ends rereads the Side's certificate files, and returns the file that expires first and its expiry time.
-func (s *Side) Ends() (file string, at time.Time, err error) {
-	f := &s.o.Files
-	for _, pair := range [][2]string{{f.CertFile, f.KeyFile}, {f.ClientCertFile, f.ClientKeyFile}} {
-		if pair[0] == "" {
-			continue
-		}
-		loaded, err := s.load(pair[0], pair[1])
-		if err != nil {
-			return "", at, err
-		}
-		for _, der := range loaded.Certificate {
-			cert, err := x509.ParseCertificate(der)
-			if err != nil {
-				return "", at, err
-			}
-			if file == "" || cert.NotAfter.Before(at) {
-				file, at = pair[0], cert.NotAfter
-			}
-		}
-	}
-	return file, at, nil
-}
-
-// Server returns the TLS configuration for listeners, which offers the given protocols through ALPN.
+// Server returns the TLS configuration for listeners, which offers the given protocols through ALPN. Each
+// handshake uses the CAs that are trusted at that time, even if it resumes a session.
 func (s *Side) Server(protocols ...string) *tls.Config {
 	c := s.base()
 	c.NextProtos = protocols
-	c.ClientCAs = s.caPool
+	c.ClientCAs = s.trust.Load().pool
 	if s.o.Files.TrustedCAFile != "" || s.o.Files.ClientCertAuth {
 		c.ClientAuth = tls.RequireAndVerifyClientCert
 	}
@@ -149,6 +143,15 @@ func (s *Side) Server(protocols ...string) *tls.Config {
 			return err
 		}
 		return s.checkRevoked(cs)
+	}
+	c.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		pool := s.trust.Load().pool
+		if pool == c.ClientCAs {
+			return nil, nil // keep using the same configuration
+		}
+		current := c.Clone()
+		current.ClientCAs = pool
+		return current, nil
 	}
 	return c
 }
@@ -163,10 +166,16 @@ func (s *Side) IsFor(host string) bool {
 }
 
 // Client returns the TLS configuration for dialing. It verifies servers against the CA file, or against the
-// system's CAs if there is none.
-func (s *Side) Client() *tls.Config {
+// system's CAs if there is none. The result does not follow later changes to the CA file.
+func (s *Side) Client() *tls.Config { return s.client(s.trust.Load().pool) }
+
+// SharedClient is like Client, but returns the same configuration until the CAs change, so that a caller can tell when
+// they have. The caller must not modify the result.
+func (s *Side) SharedClient() *tls.Config { return s.trust.Load().dialing }
+
+func (s *Side) client(pool *x509.CertPool) *tls.Config {
 	c := s.base()
-	c.RootCAs = s.caPool
+	c.RootCAs = pool
 	c.ServerName = s.o.ServerName
 	c.InsecureSkipVerify = s.o.SelfSigned
 	c.VerifyConnection = s.checkAllowed
@@ -195,27 +204,3 @@ func (s *Side) base() *tls.Config {
 
 // maxFileBytes limits the size of a certificate, key or CA file. A bundle of all public CAs is about 250 KiB.
 const maxFileBytes = 1 << 20
-
-func (s *Side) loadCAs(file string) (*x509.CertPool, error) {
-	rest, err := vfs.ReadFile(s.o.FS, file, maxFileBytes)
-	if err != nil {
-		return nil, err
-	}
-	pool, found := x509.NewCertPool(), false
-	for block := new(pem.Block); ; found = true {
-		block, rest = pem.Decode(rest)
-		if block == nil {
-			break
-		}
-		cert, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", file, err)
-		}
-		pool.AddCert(cert)
-	}
-	if !found {
-		// Without a CA certificate, every later verification would fail.
-		return nil, fmt.Errorf("no certificate found in %s", file)
-	}
-	return pool, nil
-}

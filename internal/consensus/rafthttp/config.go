@@ -61,9 +61,10 @@ type Config struct {
 	// default is 1 GiB.
 	ReadingBytes int64
 
-	// TLS is the client configuration for https peers, or nil if peers use http. It must not offer ALPN
-	// protocols, because etcd's listener negotiates h2 but does not support it.
-	TLS *tls.Config
+	// TLS returns the client configuration for https peers. It may be nil if peers use http. It is called for each
+	// request, and must return the same pointer until the configuration changes. ALPN protocols are not offered,
+	// because etcd's listener negotiates h2 but does not support it.
+	TLS func() *tls.Config
 	// DialContext opens connections. If it is nil, a net.Dialer with keepalives is used.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
 }

@@ -2,8 +2,10 @@ package rafthttp
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 
 	"keelson/internal/base/clock"
@@ -65,6 +67,51 @@ func (t tripper) RoundTrip(req *http.Request) (*http.Response, error) {
 func (t tripper) closeIdle() {
 	t.tcp.CloseIdleConnections()
 	t.unix.CloseIdleConnections()
+}
+
+// renewingTripper replaces its tripper whenever Config.TLS returns another configuration, because the TLS
+// configuration of an http.Transport cannot change. Running requests and streams keep their connections.
+type renewingTripper struct {
+	cfg   Config
+	build func(Config) tripper
+
+	mu      sync.Mutex
+	tls     *tls.Config // the configuration from which current was built, or an earlier one
+	current tripper
+}
+
+func renewing(cfg Config, build func(Config) tripper) *renewingTripper {
+	r := &renewingTripper{cfg: cfg, build: build}
+	if cfg.TLS != nil {
+		r.tls = cfg.TLS()
+	}
+	r.current = build(cfg)
+	return r
+}
+
+// RoundTrip implements http.RoundTripper.
+func (r *renewingTripper) RoundTrip(req *http.Request) (*http.Response, error) {
+	return r.get().RoundTrip(req)
+}
+
+func (r *renewingTripper) closeIdle() { r.get().closeIdle() }
+
+func (r *renewingTripper) get() tripper {
+	if r.cfg.TLS == nil {
+		return r.current // It never changes.
+	}
+	r.mu.Lock()
+	current, previous := r.current, r.current
+	latest := r.cfg.TLS()
+	if latest != r.tls {
+		current = r.build(r.cfg)
+		r.tls, r.current = latest, current
+	}
+	r.mu.Unlock()
+	if current != previous {
+		previous.closeIdle()
+	}
+	return current
 }
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
@@ -154,7 +201,7 @@ func newTransport(cfg Config, read time.Duration, kept int) *http.Transport {
 		},
 	}
 	if cfg.TLS != nil {
-		tr.TLSClientConfig = cfg.TLS.Clone()
+		tr.TLSClientConfig = cfg.TLS().Clone()
 		tr.TLSClientConfig.NextProtos = nil // etcd would choose h2 and not support it
 	}
 	return tr

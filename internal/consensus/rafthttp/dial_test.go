@@ -3,6 +3,7 @@ package rafthttp
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -33,7 +34,8 @@ func TestUnixSocket(t *testing.T) {
 	}
 }
 
-// TestTLS checks that the client uses HTTP/1.1 even if the server offers h2.
+// TestTLS checks that the client uses HTTP/1.1 even if the server offers h2, and that it trusts a CA that was
+// added after the Transport was created.
 func TestTLS(t *testing.T) {
 	a := newNode(t, 1, nil)
 	s := httptest.NewUnstartedServer(a.Handler())
@@ -41,7 +43,10 @@ func TestTLS(t *testing.T) {
 	s.StartTLS()
 	defer s.Close()
 	roots := s.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
-	b := newNode(t, 2, func(c *Config) { c.TLS = &tls.Config{RootCAs: roots, NextProtos: []string{"h2", "http/1.1"}} })
+	var current atomic.Pointer[tls.Config]
+	current.Store(&tls.Config{RootCAs: x509.NewCertPool()})
+	b := newNode(t, 2, func(c *Config) { c.TLS = current.Load })
+	current.Store(&tls.Config{RootCAs: roots, NextProtos: []string{"h2", "http/1.1"}})
 	b.AddPeer(1, []string{s.URL})
 	a.AddPeer(2, []string{b.server.URL})
 	eventually(t, "streams over TLS", func() bool { return a.connected(2) })

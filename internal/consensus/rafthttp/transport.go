@@ -21,14 +21,14 @@ type Transport struct {
 	cfg                 Config
 	logger              *zap.Logger
 	release, minRelease release
-	streams             tripper   // for streams, and probes of new connections
-	pipelines           tripper   // for single raft messages and probes
-	requests            tripper   // for package peerapi
-	snapshots           tripper   // for snapshots
-	reading             allowance // bytes being read from streams, which this member has opened
-	posts               allowance // bytes being read from requests, which any host can send
-	incoming            incoming  // the snapshot being received
-	removed             sync.Once // for Raft.Removed
+	streams             *renewingTripper // for streams, and probes of new connections
+	pipelines           *renewingTripper // for single raft messages and probes
+	requests            *renewingTripper // for package peerapi
+	snapshots           *renewingTripper // for snapshots
+	reading             allowance        // bytes being read from streams, which this member has opened
+	posts               allowance        // bytes being read from requests, which any host can send
+	incoming            incoming         // the snapshot being received
+	removed             sync.Once        // for Raft.Removed
 
 	gate logGate // rate-limits log lines that peers can trigger
 
@@ -62,8 +62,8 @@ func New(cfg Config) *Transport {
 	t.minRelease, _ = parseRelease(minClusterVersion)
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	cfg.DialContext = dialUntil(t.ctx, cfg.DialContext)
-	t.streams, t.pipelines, t.snapshots = newStreamTripper(cfg), newPipelineTripper(cfg), newSnapshotTripper(cfg)
-	t.requests = newRequestTripper(cfg)
+	t.streams, t.pipelines = renewing(cfg, newStreamTripper), renewing(cfg, newPipelineTripper)
+	t.requests, t.snapshots = renewing(cfg, newRequestTripper), renewing(cfg, newSnapshotTripper)
 	t.gate.clock = cfg.Clock
 	t.mu.peers = map[base.MemberID]*peer{}
 	t.mu.remotes = map[base.MemberID]*remote{}
@@ -215,7 +215,7 @@ func (t *Transport) Stop() {
 		p.stop()
 	}
 	t.mu.running.Wait()
-	for _, c := range []tripper{t.streams, t.pipelines, t.requests, t.snapshots} {
+	for _, c := range []*renewingTripper{t.streams, t.pipelines, t.requests, t.snapshots} {
 		c.closeIdle()
 	}
 }

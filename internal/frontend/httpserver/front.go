@@ -274,6 +274,9 @@ func (f *Front) route(c net.Conn, charged *accounted) {
 	}
 	f.untrack(c)
 	if to == nil {
+		if secure, ok := known.(*tls.Conn); ok {
+			c = secure.NetConn() // Closing this wrapper also ends Secure.Track.
+		}
 		_ = c.Close()
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"keelson/internal/base/memory"
@@ -26,6 +27,9 @@ type Secure struct {
 	Check func(ctx context.Context, c *tls.Conn) error
 	// Rejected is called for each connection that fails the handshake or Check.
 	Rejected func(c *tls.Conn, err error)
+	// Track is called for each accepted connection, and its result when that connection is closed, possibly more
+	// than once. It may be nil.
+	Track func(c *tls.Conn) (release func())
 	// Only restricts the listener to TLS connections. Otherwise plain HTTP is served too.
 	Only bool
 }
@@ -34,7 +38,22 @@ type Secure struct {
 // only the protocol that was chosen.
 type offering struct {
 	net.Conn
-	offersHTTP1 bool // set during the handshake
+	offersHTTP1 bool   // set during the handshake
+	release     func() // the result of Secure.Track; may be nil
+
+	// tracking guards release, because the tracker may close the connection before Track has returned.
+	tracking sync.Mutex
+}
+
+// Close implements net.Conn.
+func (o *offering) Close() error {
+	o.tracking.Lock()
+	release := o.release
+	o.tracking.Unlock()
+	if release != nil {
+		release()
+	}
+	return o.Conn.Close()
 }
 
 // errNoH2 is grpc-go's text for a gRPC client without ALPN.
@@ -69,6 +88,11 @@ func (f *Front) secure(c net.Conn) (net.Conn, *queue) {
 	if err == nil {
 		err = conn.SetDeadline(time.Time{})
 	}
+	if err == nil && s.Track != nil {
+		raw.tracking.Lock()
+		raw.release = s.Track(conn)
+		raw.tracking.Unlock()
+	}
 	switch {
 	case err != nil:
 		if f.ctx.Err() == nil {
@@ -93,6 +117,9 @@ func noteOffers(s *Secure) *tls.Config {
 	c.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if raw, ok := hello.Conn.(*offering); ok {
 			raw.offersHTTP1 = slices.Contains(hello.SupportedProtos, alpnHTTP1)
+		}
+		if s.Config.GetConfigForClient != nil {
+			return s.Config.GetConfigForClient(hello)
 		}
 		return nil, nil // keep using the same configuration
 	}

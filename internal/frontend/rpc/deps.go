@@ -166,6 +166,7 @@ type Operations interface {
 	BackupRead(context.Context, *keelsonv1.BackupReadRequest, func(*keelsonv1.BackupReadResponse) error) error
 	ScrubStatus(context.Context, *keelsonv1.ScrubStatusRequest) (*keelsonv1.ScrubStatusResponse, error)
 	ScrubNow(context.Context, *keelsonv1.ScrubNowRequest) (*keelsonv1.ScrubNowResponse, error)
+	TLSStatus(context.Context, *keelsonv1.TLSStatusRequest) (*keelsonv1.TLSStatusResponse, error)
 	Admission(context.Context, *keelsonv1.AdmissionRequest) (*keelsonv1.AdmissionResponse, error)
 	Usage(context.Context, *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error)
 	Top(context.Context, *keelsonv1.TopRequest) (*keelsonv1.TopResponse, error)

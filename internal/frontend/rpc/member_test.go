@@ -333,6 +333,10 @@ func (m *fakeMember) BackupCheck(
 	return &keelsonv1.BackupCheckResponse{}, m.called("BackupCheck")
 }
 
+func (m *fakeMember) TLSStatus(context.Context, *keelsonv1.TLSStatusRequest) (*keelsonv1.TLSStatusResponse, error) {
+	return &keelsonv1.TLSStatusResponse{}, m.called("TLSStatus")
+}
+
 func (m *fakeMember) ScrubStatus(
 	context.Context,
 	*keelsonv1.ScrubStatusRequest,

@@ -97,6 +97,7 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) *Local {
 	guardedStream(s, "BackupRead", d.Operations.BackupRead)
 	guardedUnary(s, "ScrubStatus", d.Operations.ScrubStatus)
 	unary(s, "ScrubNow", d.Operations.ScrubNow)
+	guardedUnary(s, "TLSStatus", d.Operations.TLSStatus)
 	guardedUnary(s, "Admission", d.Operations.Admission)
 	guardedUnary(s, "Usage", d.Operations.Usage)
 	guardedUnary(s, "Top", d.Operations.Top)

@@ -17,6 +17,7 @@ var reportOrder = []base.ProblemKind{
 	base.ProblemPaused,
 	base.ProblemMemoryLow,
 	base.ProblemCertificate,
+	base.ProblemTLSFiles,
 }
 
 // SetProblem records the text that describes a problem of the given kind. An empty text clears the

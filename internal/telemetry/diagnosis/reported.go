@@ -78,7 +78,7 @@ func (c *cluster) explain(r *keelsonv1.ReportedProblem, members []*Member) (Prob
 	case base.ProblemCertificate:
 		return problem(Warning, "Certificate expires", Step{
 			Title:   "Replace the certificate files on " + who + ".",
-			Text:    "New connections use the new files without a restart.",
+			Text:    "New certificates and CAs take effect without a restart. This command shows who uses each CA.",
 			Command: "etcdctl tls status --cluster",
 		}), has + "a certificate that has expired or will expire soon"
 	case base.ProblemTLSFiles:

@@ -31,10 +31,11 @@ type ServerMetrics struct {
 	healthchecks                                  *prometheus.CounterVec
 
 	// The remaining metrics do not exist in etcd.
-	ForwardedSpooled prometheus.Counter
-	ForwardedDropped prometheus.Counter
-	problems         map[string]prometheus.Gauge
-	certificateEnds  *prometheus.GaugeVec // expiry in Unix seconds, labeled by endpoint
+	ForwardedSpooled  prometheus.Counter
+	ForwardedDropped  prometheus.Counter
+	problems          map[string]prometheus.Gauge
+	certificateEnds   *prometheus.GaugeVec // expiry in Unix seconds, labeled by endpoint
+	tlsReloadFailures *prometheus.CounterVec
 }
 
 func newServerMetrics(f families) ServerMetrics {
@@ -167,9 +168,14 @@ func newServerMetrics(f families) ServerMetrics {
 			),
 			"certificate_ends": f.gauge(
 				"keelson_server_certificate_ends",
-				"1 while one of this member's certificates has expired or expires within 30 days, else 0.",
+				"1 while one of this member's certificates or CAs has expired or expires within 30 days, else 0.",
 			),
 		},
+		tlsReloadFailures: f.counters(
+			"keelson_tls_reload_failures_total",
+			"Number of times that a certificate, key, CA file or revocation list changed and could not be loaded.",
+			"endpoint",
+		),
 		certificateEnds: f.gauges(
 			"keelson_certificate_expiry_timestamp_seconds",
 			"Unix time at which this member's certificate expires.",

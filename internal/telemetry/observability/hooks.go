@@ -226,6 +226,11 @@ func (m *Metrics) CertificateEnds(endpoint string, at time.Time) {
 	m.Server.certificateEnds.WithLabelValues(endpoint).Set(float64(at.Unix()))
 }
 
+// TLSReloadFailures counts TLS files of the given endpoint ("client" or "peer") that could not be reloaded.
+func (m *Metrics) TLSReloadFailures(endpoint string, n int) {
+	m.Server.tlsReloadFailures.WithLabelValues(endpoint).Add(float64(n))
+}
+
 // WALWritten records a write to the raft log.
 func (m *Metrics) WALWritten(bytes int, took time.Duration) {
 	m.Disk.WALWriteBytes.Add(float64(bytes))
