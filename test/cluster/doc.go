@@ -58,7 +58,7 @@
 // TestAutopilot runs members with --peers through lost disks, partitions, new addresses, restores and
 // migrations. Its scenarios are scripts rather than random histories. They use loopback ports, except for
 // those that need namespaces, which are skipped without root. The flag -autopilot.long adds the slower
-// scenarios and TestAutopilotKubernetes. `make -C test autopilot-long` also runs BenchmarkAutopilotRejoin.
+// scenarios and the tests with kube-apiserver. `make -C test autopilot-long` also runs BenchmarkAutopilotRejoin.
 //
 // # Variables
 //
