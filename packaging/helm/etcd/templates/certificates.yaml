@@ -49,7 +49,12 @@ data:
 {{- $data := $installed.data }}
 {{- if or (not $data) (ne (dig "metadata" "annotations" "keelson/dns-names" "" $installed) (join "," .names)) }}
   {{- $issued := genSignedCert .cn .ips .names 3650 $ca }}
-  {{- $data = dict "tls.crt" (b64enc $issued.Cert) "tls.key" (b64enc $issued.Key) "ca.crt" (b64enc $ca.Cert) }}
+  {{- /* During a CA rotation ca.crt holds both CAs, and the old one must stay until every pod has a new certificate. */}}
+  {{- $trusted := dig "data" "ca.crt" "" $installed | b64dec }}
+  {{- if not (contains (trim $ca.Cert) $trusted) }}
+    {{- $trusted = $ca.Cert }}
+  {{- end }}
+  {{- $data = dict "tls.crt" (b64enc $issued.Cert) "tls.key" (b64enc $issued.Key) "ca.crt" (b64enc $trusted) }}
 {{- end }}
 ---
 apiVersion: v1
