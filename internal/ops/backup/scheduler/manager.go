@@ -152,7 +152,10 @@ func New(cfg Config) *Manager {
 		retry: backoff{limit: maxChainPause}, baseRetry: backoff{limit: maxBasePause},
 		lookRetry: backoff{limit: maxChainPause},
 	}
-	m.mu.figures.Failures = map[string]int64{}
+	// Every step starts at zero, because Prometheus would not count a failure that creates its series as an increase.
+	m.mu.figures.Failures = map[string]int64{
+		"base": 0, "delete": 0, "heartbeat": 0, "list": 0, "log": 0, "members": 0, "merge": 0, "recheck": 0,
+	}
 	return m
 }
 
