@@ -275,6 +275,16 @@ func TestChartMonitoring(t *testing.T) {
 	if strings.Contains(render(t, nil, noAuth, values).text("PrometheusRule/etcd"), "EtcdBaseBackupMissing") {
 		t.Error("a cluster without backups has the alerts for backups, which would always fire")
 	}
+
+	const runbook = "docs/operate/troubleshooting.md#"
+	checkContains(t, rules, "runbook_url: "+runbook)
+	r = render(t, nil, noAuth, values, "--set=backup.existingClaim=b",
+		"--set=metrics.prometheusRule.runbookBaseURL=https://git.example.com/keelson/")
+	rules = r.text("PrometheusRule/etcd")
+	got := strings.Count(rules, "runbook_url: https://git.example.com/keelson/"+runbook)
+	if want := strings.Count(rules, "alert: "); got != want {
+		t.Errorf("%d alerts link to the base URL, want all %d:\n%s", got, want, rules)
+	}
 }
 
 // TestChartParents checks that the values of the charts that depend on Bitnami's are accepted and take effect.

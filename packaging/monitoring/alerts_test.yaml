@@ -17,6 +17,7 @@ tests:
             exp_annotations:
               summary: "m1: the index has outgrown the memory limit"
               action: Raise the memory limit, or delete keys and compact the history. See docs/operate/memory.md.
+              runbook_url: docs/operate/troubleshooting.md#the-memory-limit-is-too-low
       - {eval_time: 17m, alertname: EtcdClientsResetForMemory}
       - eval_time: 45m
         alertname: EtcdClientsResetForMemory
@@ -25,6 +26,22 @@ tests:
             exp_annotations:
               summary: "m1 keeps closing streams or connections to free memory"
               action: "Run `etcdctl top --sort memory` to find the client. See docs/operate/memory.md."
+              runbook_url: docs/operate/troubleshooting.md#clients-are-disconnected-to-free-memory
+  - name: dropped writes
+    interval: 1m
+    input_series:
+      - {series: 'keelson_server_forwarded_dropped_total{job="etcd", instance="m1"}', values: '0x5 9x25 10+1x30'}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: EtcdForwardedWritesDropped}
+      - {eval_time: 17m, alertname: EtcdForwardedWritesDropped}
+      - eval_time: 45m
+        alertname: EtcdForwardedWritesDropped
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: m1}
+            exp_annotations:
+              summary: "m1 keeps dropping writes that other members forward, so their clients time out"
+              action: Free up disk space on the member, raise its memory limit, or send fewer writes at once.
+              runbook_url: docs/operate/troubleshooting.md#forwarded-writes-are-dropped
   - name: a backlog and limits
     interval: 1m
     input_series:
@@ -42,6 +59,7 @@ tests:
             exp_annotations:
               summary: "m1: leader elections or lease revocations are queued for more than 100 ms"
               action: "Run `etcdctl top --waiting` to find the clients involved. See docs/operate/fairness.md."
+              runbook_url: docs/operate/troubleshooting.md#requests-are-queued-or-rejected
       - {eval_time: 33m, alertname: EtcdRequestsRefused}
       - eval_time: 40m
         alertname: EtcdRequestsRefused
@@ -50,6 +68,7 @@ tests:
             exp_annotations:
               summary: "m1 is rejecting requests"
               action: "Run `etcdctl top --waiting` to see which clients are affected and why."
+              runbook_url: docs/operate/troubleshooting.md#requests-are-queued-or-rejected
       - {eval_time: 33m, alertname: EtcdLimitsFileInvalid}
       - eval_time: 40m
         alertname: EtcdLimitsFileInvalid
@@ -58,6 +77,7 @@ tests:
             exp_annotations:
               summary: "m1: the limits file is invalid and was not loaded"
               action: "Run `etcdctl top --waiting` to find the invalid line. Fix it before the next restart, or the member will run without limits."
+              runbook_url: docs/operate/troubleshooting.md#the-limits-file-is-invalid
   - interval: 1m
     input_series:
       - {series: 'up{job="etcd", instance="m1"}', values: '0x20'}
@@ -82,6 +102,7 @@ tests:
             exp_annotations:
               summary: "m2 recovered from a panic; some metrics or status reports may be missing"
               action: The member keeps serving. Report the stack in the log line "recovered from a panic" as a bug.
+              runbook_url: docs/operate/troubleshooting.md#a-member-recovered-from-a-panic
       - {eval_time: 59m, alertname: EtcdHistory}
       - eval_time: 61m
         alertname: EtcdHistory
@@ -90,6 +111,7 @@ tests:
             exp_annotations:
               summary: "m2: 50% of the space quota is used by old revisions"
               action: Run etcdctl du to see which keys they belong to, then compact. Kubernetes compacts every 5 minutes; other clusters need --auto-compaction-retention.
+              runbook_url: docs/operate/troubleshooting.md#the-quota-is-filling-up
       - {eval_time: 9m, alertname: EtcdDiskFull}
       - eval_time: 10m
         alertname: EtcdDiskFull
@@ -98,6 +120,7 @@ tests:
             exp_annotations:
               summary: "m2: the disk is full, so writes are rejected"
               action: Free up disk space. Writes resume automatically.
+              runbook_url: docs/operate/troubleshooting.md#a-disk-is-full
       - {eval_time: 4m, alertname: EtcdMemberDown}
       - eval_time: 6m
         alertname: EtcdMemberDown
@@ -106,6 +129,7 @@ tests:
             exp_annotations:
               summary: m1 is not responding
               action: Restart or replace the member. A three-member cluster stops accepting writes if it loses another one.
+              runbook_url: docs/operate/troubleshooting.md#a-member-is-down
       - {eval_time: 9m, alertname: EtcdNoLeader}
       - eval_time: 12m
         alertname: EtcdNoLeader
@@ -114,6 +138,7 @@ tests:
             exp_annotations:
               summary: "m2 has no leader and cannot accept writes"
               action: Restart enough members to form a quorum, and check the network between them.
+              runbook_url: docs/operate/troubleshooting.md#there-is-no-leader
       - {eval_time: 20m, alertname: EtcdLeaderChanges}
       - eval_time: 20m
         alertname: EtcdQuota
@@ -122,6 +147,7 @@ tests:
             exp_annotations:
               summary: m2 uses more than 80% of its space quota
               action: Compact old history or raise --quota-backend-bytes. Writes are rejected once the quota is reached.
+              runbook_url: docs/operate/troubleshooting.md#the-quota-is-filling-up
       - eval_time: 15m
         alertname: EtcdDiskSlow
         exp_alerts:
@@ -129,6 +155,7 @@ tests:
             exp_annotations:
               summary: "m2: the 99th percentile of WAL sync latency is 509.4ms"
               action: Move the member to a faster or dedicated disk.
+              runbook_url: docs/operate/troubleshooting.md#a-disk-is-slow
   - interval: 1m
     input_series: # m1 is in trouble, m2 is not, m3 is being decrypted, m4 makes no new data keys
       - {series: 'keelson_encryption_enabled{job="etcd", instance="m1"}', values: '1x90'}
@@ -157,6 +184,7 @@ tests:
             exp_annotations:
               summary: "m1 cannot fetch its encryption key and would fail to restart"
               action: Do not restart the member. Restore access to the key file or KMS named by --encryption-key. The member's log shows the error.
+              runbook_url: docs/operate/troubleshooting.md#the-encryption-key-is-unavailable
       - {eval_time: 10m, alertname: EtcdDataKeyOld}
       - eval_time: 20m
         alertname: EtcdDataKeyOld
@@ -165,6 +193,7 @@ tests:
             exp_annotations:
               summary: "m1: the newest data key is 14d 0h 10m 0s old"
               action: The key should have been rotated after --encryption-rotation. Check the member's log for the cause.
+              runbook_url: docs/operate/troubleshooting.md#encryption-is-not-making-progress
       - {eval_time: 1h, alertname: EtcdPlaintextLeft}
       - eval_time: 1h10m
         alertname: EtcdPlaintextLeft
@@ -173,6 +202,7 @@ tests:
             exp_annotations:
               summary: "m1: 3MiB is still unencrypted, with no progress in the last hour"
               action: If the member was migrated from etcd, delete etcd's files (see docs/operate/encryption.md). Otherwise, check the member's log for the cause.
+              runbook_url: docs/operate/troubleshooting.md#encryption-is-not-making-progress
   - interval: 1m
     input_series: # m1 has a bad disk
       - {series: 'keelson_scrub_damage_total{job="etcd", instance="m1", kind="values"}', values: '0x30 1x30'}
@@ -190,6 +220,7 @@ tests:
             exp_annotations:
               summary: "m1: found damaged files (values)"
               action: Run `etcdctl scrub status` and see docs/operate/maintenance.md. A disk that has damaged files is likely to do so again.
+              runbook_url: docs/operate/troubleshooting.md#files-are-damaged
       - eval_time: 40m
         alertname: EtcdRepairFailed
         exp_alerts:
@@ -197,6 +228,7 @@ tests:
             exp_annotations:
               summary: "m1: a damaged file (values) could not be repaired"
               action: Replace the member instead of restarting it. Run `etcdctl scrub status` to see which file is damaged.
+              runbook_url: docs/operate/troubleshooting.md#files-are-damaged
       - eval_time: 40m
         alertname: EtcdMembersDiffer
         exp_alerts:
@@ -204,6 +236,7 @@ tests:
             exp_annotations:
               summary: "m1 has data that differs from 2 other members"
               action: Clients may read incorrect data unless the affected member has stopped serving. See "Members that differ" in docs/operate/maintenance.md.
+              runbook_url: docs/operate/troubleshooting.md#members-have-different-data
   - name: a member waits, and another cannot apply its users file
     interval: 1m
     input_series:
@@ -219,6 +252,7 @@ tests:
             exp_annotations:
               summary: "m1 has been waiting to start or join a cluster for ten minutes"
               action: Run `etcdctl cluster status` to see what it is waiting for.
+              runbook_url: docs/operate/troubleshooting.md#a-member-is-waiting-to-join
       - {eval_time: 19m, alertname: EtcdAuthFileNotInForce}
       - eval_time: 20m
         alertname: EtcdAuthFileNotInForce
@@ -227,6 +261,7 @@ tests:
             exp_annotations:
               summary: "m2: the users and roles in --auth-file have not been applied"
               action: Run `etcdctl auth status` to find the cause.
+              runbook_url: docs/operate/troubleshooting.md#the-users-file-is-not-in-force
   - name: recoveries, one of which happens before the first scrape
     interval: 1m
     input_series:
@@ -242,10 +277,12 @@ tests:
             exp_annotations:
               summary: "m1 rebuilt the cluster (recover), so recent writes may be lost"
               action: Check the member's log for how recent the data is, and find out why the disks were lost.
+              runbook_url: docs/operate/troubleshooting.md#the-cluster-was-rebuilt
           - exp_labels: {severity: critical, job: etcd, instance: m2, action: restore}
             exp_annotations:
               summary: "m2 rebuilt the cluster (restore), so recent writes may be lost"
               action: Check the member's log for how recent the data is, and find out why the disks were lost.
+              runbook_url: docs/operate/troubleshooting.md#the-cluster-was-rebuilt
       - {eval_time: 75m, alertname: EtcdClusterRecovered}
   - name: a permit outlasts the restart of a member
     interval: 5m
@@ -261,6 +298,7 @@ tests:
             exp_annotations:
               summary: "the members have been allowed to create an empty cluster for a day"
               action: If all disks were lost, the cluster could come back empty. Set --bootstrap-until (bootstrapUntil in the Helm chart) to never, and restart the members.
+              runbook_url: docs/operate/troubleshooting.md#an-empty-cluster-is-still-permitted
   - name: one of three members is down
     interval: 1m
     input_series:
@@ -277,6 +315,7 @@ tests:
             exp_annotations:
               summary: "the cluster would stop if one more member failed"
               action: Run `etcdctl cluster status` to see which members are unhealthy. Do not restart the others.
+              runbook_url: docs/operate/troubleshooting.md#a-member-is-down
   - name: a cluster of one
     interval: 1m
     input_series:

@@ -17,6 +17,7 @@ tests:
             exp_annotations:
               summary: changes from the last 7m 0s have not been backed up
               action: "Run `etcdctl backup status` to find the cause."
+              runbook_url: docs/operate/troubleshooting.md#backups-are-late
       - {eval_time: 10m, alertname: EtcdBackupGap}
       - eval_time: 12m
         alertname: EtcdBackupGap
@@ -25,6 +26,7 @@ tests:
             exp_annotations:
               summary: some changes are missing from the backups
               action: "Run `etcdctl backup status` to see which time ranges cannot be restored."
+              runbook_url: docs/operate/troubleshooting.md#backups-are-damaged-or-have-a-gap
       - {eval_time: 48h, alertname: EtcdBaseBackupMissing}
       - eval_time: 49h
         alertname: EtcdBaseBackupMissing
@@ -33,6 +35,7 @@ tests:
             exp_annotations:
               summary: no base backup has succeeded in the last two days
               action: "Run `etcdctl backup status` to find the cause. If it reports nothing, check that the members run with --backup-url."
+              runbook_url: docs/operate/troubleshooting.md#backups-are-late
   - name: a file is damaged after two minutes
     interval: 1m
     input_series:
@@ -46,6 +49,7 @@ tests:
             exp_annotations:
               summary: backup files are missing, damaged or foreign
               action: "Run `etcdctl backup check` to see which files are affected."
+              runbook_url: docs/operate/troubleshooting.md#backups-are-damaged-or-have-a-gap
   - name: another cluster is restored from the backups after two minutes
     interval: 1m
     input_series:
@@ -59,6 +63,7 @@ tests:
             exp_annotations:
               summary: the backup repository has a later generation, so another cluster may be running in place of this one
               action: "Run `etcdctl backup list`, and decide which cluster the clients should use. If the later generation is not needed, move its directory elsewhere."
+              runbook_url: docs/operate/troubleshooting.md#another-cluster-writes-to-the-backups
   - name: no member makes backups
     interval: 1m
     input_series:
@@ -72,3 +77,4 @@ tests:
             exp_annotations:
               summary: no base backup has succeeded in the last two days
               action: "Run `etcdctl backup status` to find the cause. If it reports nothing, check that the members run with --backup-url."
+              runbook_url: docs/operate/troubleshooting.md#backups-are-late

@@ -168,6 +168,9 @@ metrics:
     namespace: ""
     additionalLabels: {}
     rules: []
+    # The URL at which your copy of Keelson's repository can be browsed. It is prepended to each alert's runbook_url,
+    # which is otherwise the relative path docs/operate/troubleshooting.md#SECTION.
+    runbookBaseURL: ""
   # A ConfigMap that Grafana's sidecar loads.
   dashboard:
     enabled: false

@@ -34,6 +34,9 @@ spec:
 {{- $groups := list }}
 {{- range compact (list "alerts" (and (include "etcd.backupURL" .) "backup-alerts")) }}
   {{- $text := $.Files.Get (printf "monitoring/%s.yaml" .) | replace `job="etcd"` (printf `job="%s"` $job) }}
+  {{- with $rule.runbookBaseURL }}
+    {{- $text = replace "runbook_url: " (printf "runbook_url: %s/" (trimSuffix "/" .)) $text }}
+  {{- end }}
   {{- $groups = concat $groups (fromYaml $text).groups }}
 {{- end }}
 {{- with $rule.rules }}
