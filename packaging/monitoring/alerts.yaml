@@ -86,6 +86,13 @@ groups:
           summary: "{{ $labels.instance }}: the {{ $labels.endpoint }} certificate expires in {{ $value | humanizeDuration }}"
           action: Replace the certificate files. New connections use them without a restart.
           runbook_url: docs/operate/troubleshooting.md#a-certificate-expires-soon
+      - alert: EtcdTLSReloadFailed
+        expr: increase(keelson_tls_reload_failures_total{job="etcd"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a changed {{ $labels.endpoint }} TLS file could not be loaded"
+          action: Run `etcdctl tls status --cluster` to find the file, and correct it before the member restarts.
+          runbook_url: docs/operate/troubleshooting.md#a-tls-file-cannot-be-loaded
       - alert: EtcdEncryptionKeyDown
         expr: keelson_encryption_key_source_up{job="etcd"} == 0
         for: 1h

@@ -27,6 +27,21 @@ tests:
               summary: "m1 keeps closing streams or connections to free memory"
               action: "Run `etcdctl top --sort memory` to find the client. See docs/operate/memory.md."
               runbook_url: docs/operate/troubleshooting.md#clients-are-disconnected-to-free-memory
+  - name: a TLS file that cannot be loaded
+    interval: 1m
+    input_series:
+      - {series: 'keelson_tls_reload_failures_total{job="etcd", instance="m1", endpoint="peer"}', values: '0x5 1x70'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: EtcdTLSReloadFailed}
+      - eval_time: 7m
+        alertname: EtcdTLSReloadFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: m1, endpoint: peer}
+            exp_annotations:
+              summary: "m1: a changed peer TLS file could not be loaded"
+              action: Run `etcdctl tls status --cluster` to find the file, and correct it before the member restarts.
+              runbook_url: docs/operate/troubleshooting.md#a-tls-file-cannot-be-loaded
+      - {eval_time: 70m, alertname: EtcdTLSReloadFailed}
   - name: dropped writes
     interval: 1m
     input_series:
