@@ -30,7 +30,8 @@ migration-long: etcdref old-etcds ## Repeat random migrations from etcd 3.5, 3.6
 
 autopilot-long: etcdref old-etcds ## Run every test of --peers with real processes, and time a rejoin with 1 GB
 	KEELSON_ETCD_BIN=$(BIN)/etcdref KEELSON_ETCD35_BIN=$(BIN)/etcd35 KEELSON_ETCD36_BIN=$(BIN)/etcd36 \
-	  go test -count=1 -timeout 40m -run TestAutopilot -bench AutopilotRejoin -benchtime 1x -v ./cluster -autopilot.long
+	  go test -count=1 -timeout 40m -run 'TestAutopilot|TestIncidents' -bench AutopilotRejoin -benchtime 1x -v ./cluster \
+	  -autopilot.long
 
 crash: ## Kill a member under load N times [N=20]
 	KEELSON_CRASH_ROUNDS=$(N) go test -timeout 30m -run TestCrash -v ./e2e

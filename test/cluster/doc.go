@@ -60,6 +60,11 @@
 // those that need namespaces, which are skipped without root. The flag -autopilot.long adds the slower
 // scenarios and the tests with kube-apiserver. `make -C test autopilot-long` also runs BenchmarkAutopilotRejoin.
 //
+// # Incidents
+//
+// TestIncidents causes one incident per cluster, checks that `etcdctl cluster status`, the console and /readyz?verbose
+// name its cause, and follows their advice literally. The flag -autopilot.long adds a case that ends in a removal.
+//
 // # Variables
 //
 //	KEELSON_CLUSTER_BIN=PATH     the server, which must accept --config-file, such as
