@@ -89,8 +89,9 @@ func (c *cluster) explain(r *keelsonv1.ReportedProblem, members []*Member) (Prob
 		}), has + "a problem with TLS files"
 	case base.ProblemBackups:
 		return problem(Warning, "Backups failing", Step{
-			Title:   "Repair the backup repository, or the members' access to it.",
-			Text:    "Backups resume by themselves. This command tests the repository and says what is wrong.",
+			Title: "Repair the backup repository, or the members' access to it.",
+			Text: "This command tests the repository and says what is wrong. After the repair, it still reports the " +
+				"last failure until the next backup, which starts by itself within five minutes.",
 			Command: "etcdctl backup check",
 		}), "backups are failing"
 	case base.ProblemDamage:
