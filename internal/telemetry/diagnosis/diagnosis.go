@@ -178,23 +178,24 @@ func (c *cluster) isWritable() bool {
 }
 
 func (c *cluster) summarize(d *Diagnosis) string {
-	tolerance := "cannot lose another member"
-	if d.FailureTolerance > 0 {
-		tolerance = "can lose " + english.Plural(d.FailureTolerance, "member", "")
-	}
 	if d.Healthy {
-		return fmt.Sprintf("The cluster is healthy: it has %s and %s.",
-			english.Plural(len(c.voters()), "voter", ""), tolerance)
+		tolerance := "cannot lose another member"
+		if d.FailureTolerance > 0 {
+			tolerance = "can lose " + english.Plural(d.FailureTolerance, "member", "")
+		}
+		text := "The cluster is healthy: it has " + english.Plural(len(c.voters()), "voter", "") + " and " + tolerance
+		if etcd := c.unmeasured(); len(etcd) > 0 {
+			text += fmt.Sprintf("; the quota of %s, which %s etcd, was not checked", list(etcd), verb(etcd, "runs", "run"))
+		}
+		return text + "."
 	}
 	switch worst := c.problems[0]; {
 	case worst.clause == "" || worst.Kind == OtherCluster || worst.Kind == Unknown && !d.Writable:
 		return worst.Sentence
 	case !d.Writable:
 		return "The cluster cannot accept writes: " + worst.clause + "."
-	case worst.Kind == Unknown:
-		return "The cluster is serving, but " + worst.clause + "."
 	default:
-		return fmt.Sprintf("The cluster is serving and %s, but %s.", tolerance, worst.clause)
+		return "The cluster is serving, but " + worst.clause + "."
 	}
 }
 

@@ -69,8 +69,8 @@ func TestMembers(t *testing.T) {
 			healthy(3).lose(3, keelsonv1.SurveyedMember_UNRESOLVED, brief), unreachable, "", "h3, does not resolve",
 		},
 		"never started": {
-			healthy(3).lose(3, refused, brief).with(func(s survey) { s.member(3).ClientUrls = nil }),
-			"degraded: serving, serving, not started; member_new", "", "Start it on h3.",
+			healthy(3).lose(3, refused, brief).with(func(s survey) { s.member(3).Name, s.member(3).ClientUrls = "", nil }),
+			"degraded: not started, serving, serving; member_new", "", "Start it on h3.",
 		},
 		"cut off": {healthy(3).isolate(3, long), "degraded: serving, serving, cut off; partition", "", "m3 is cut off"},
 		"just started": {
@@ -92,7 +92,7 @@ func TestMembers(t *testing.T) {
 		},
 		"a learner does not count": {
 			healthy(4).lose(4, refused, brief).with(func(s survey) { s.member(4).Learner = true }),
-			"degraded: " + allServing + ", down; member_down", "", "can lose 1 member",
+			"degraded: " + allServing + ", down; member_down", "", "m4 has been down",
 		},
 		"past elections": {
 			healthy(3).with(func(s survey) { s.report(2).LeaderChanges = 4 }),
@@ -152,6 +152,22 @@ func TestSpace(t *testing.T) {
 			healthy(3).fill(1e9, 0).alarm("NOSPACE", 1, true), full, "!du", "--quota-backend-bytes=2000000000",
 		},
 		"an operator's alarm": {healthy(3).alarm("NOSPACE", 1, false), full, "alarm disarm", "is still raised"},
+		"an etcd member without a report is full": {
+			healthy(3).etcd(2).unreported(2, keelsonv1.SurveyedMember_RESPONDED).alarm("NOSPACE", 2, false), full,
+			"compact 42; defrag --endpoints http://h2:2379; alarm disarm", "on a machine that can reach them",
+		},
+		"an etcd learner is full": {
+			healthy(3).etcd(3).alarm("NOSPACE", 3, false).with(func(s survey) { s.member(3).Learner = true }), full,
+			"compact 42; etcdutl defrag --data-dir DATA-DIRECTORY; alarm disarm", "Stop m3",
+		},
+		"etcd 3.5 is nearly full": {
+			healthy(3).etcd(2).with(func(s survey) { s.report(2).DbSize = 900e6 }),
+			"degraded: " + allServing + "; quota_nearly_full", "compact 42; defrag --endpoints http://h2:2379", "same quota",
+		},
+		"an etcd member has not reported": {
+			healthy(3).etcd(2).unreported(2, keelsonv1.SurveyedMember_RESPONDED), "healthy: " + allServing, "",
+			"the quota of m2, which runs etcd, was not checked",
+		},
 		"an etcd member is full": {
 			healthy(3).etcd(2).alarm("NOSPACE", 2, false), full,
 			"compact 42; defrag --endpoints http://h2:2379; alarm disarm", "has reached its quota",

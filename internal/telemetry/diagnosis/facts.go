@@ -43,8 +43,11 @@ func (c *cluster) spaceFact() string {
 		return ""
 	}
 	text := size(m.Used())
-	if quota := m.Report.GetQuota(); quota > 0 {
-		text += fmt.Sprintf(" of the %s quota (%d%%)", size(quota), m.percentUsed())
+	if m.quota > 0 {
+		text += fmt.Sprintf(" of the %s quota (%d%%)", size(m.quota), m.percentUsed())
+	}
+	if m.quota != m.Report.GetQuota() {
+		text += ", if " + m.Name + " has the same quota as the others"
 	}
 	if unused := m.Report.GetDbSize() - m.Report.GetDbSizeInUse(); m.Etcd && unused > m.Report.GetDbSize()/2 {
 		text += fmt.Sprintf("; %s of the file on %s is unused", size(unused), m.Name)

@@ -33,6 +33,7 @@ type Member struct {
 	Report *keelsonv1.MemberReport `json:"report,omitempty"`
 
 	surveyed *keelsonv1.SurveyedMember
+	quota    int64 // see quotaOf
 }
 
 // Role is a member's role in raft.
@@ -133,7 +134,7 @@ func (c *cluster) placeMembers() {
 		c.leader.Role = Leader
 	}
 	for _, m := range c.members {
-		m.State, m.Behind = c.stateOf(m), c.lagOf(m)
+		m.State, m.Behind, m.quota = c.stateOf(m), c.lagOf(m), c.quotaOf(m)
 		if m.isMissing() {
 			m.SilentMs = c.silenceOf(m).Milliseconds()
 		}
@@ -191,7 +192,7 @@ func (c *cluster) stateOf(m *Member) State {
 	case m == c.leader && !missed: // The others run etcd, and go on naming a dead leader for a while.
 		return Unchecked
 	case m == c.leader:
-	case len(m.surveyed.GetClientUrls()) == 0:
+	case m.surveyed.GetName() == "" && len(m.surveyed.GetClientUrls()) == 0:
 		return NotStarted
 	case !missed:
 		return Unchecked

@@ -70,10 +70,28 @@ func (m *Member) Used() int64 {
 }
 
 func (m *Member) percentUsed() int64 {
-	if m.Report.GetQuota() <= 0 {
+	if m.quota <= 0 {
 		return 0
 	}
-	return int64(100 * float64(m.Used()) / float64(m.Report.GetQuota()))
+	return int64(100 * float64(m.Used()) / float64(m.quota))
+}
+
+// quotaOf returns a member's quota, or 0 if it is unknown. etcd before 3.6 does not report its quota, so such a member
+// is assumed to have the same one as the others.
+func (c *cluster) quotaOf(m *Member) int64 {
+	quota := m.Report.GetQuota()
+	if quota > 0 || !m.Etcd || m.Report == nil {
+		return quota
+	}
+	for _, other := range c.members {
+		quota = max(quota, other.Report.GetQuota())
+	}
+	return quota
+}
+
+// unmeasured returns the running etcd members of which it is unknown how close they are to their quota.
+func (c *cluster) unmeasured() []*Member {
+	return filter(c.members, func(m *Member) bool { return m.Etcd && !m.isMissing() && m.quota == 0 })
 }
 
 // fullest returns the member that is closest to its quota, or nil if no member has reported.
@@ -98,21 +116,21 @@ func (c *cluster) checkQuota() {
 		cause, steps := c.relieve(m)
 		c.add(Problem{
 			Kind: QuotaNearlyFull, Level: Warning, Short: "Nearly full", Steps: steps,
-			Context: cause + "Writes will be rejected at " + size(m.Report.GetQuota()) + ".",
+			Context: cause + "Writes will be rejected at " + size(m.quota) + ".",
 		}, fmt.Sprintf("the database has reached %d%% of its quota", m.percentUsed()))
 		return
 	}
 
-	// etcd before 3.6 does not report its quota, so only the alarm shows that such a member is the full one.
-	for _, alarm := range alarms {
-		named := c.member(alarm.GetMemberId())
-		if named != nil && named.Etcd && named.Report != nil && named.Report.GetQuota() == 0 {
-			m = named
-		}
-	}
 	p := Problem{Kind: QuotaFull, Level: Critical, Short: "No writes", Context: "Reads and deletes still work."}
 	clause := "the NOSPACE alarm is still raised"
-	if m.percentUsed() >= nearlyFullPercent || m.Report.GetQuota() == 0 && m.Etcd {
+	// If an etcd member's quota is unknown, only the alarm shows that it is the full one.
+	isFull := m.percentUsed() >= nearlyFullPercent
+	for _, alarm := range alarms {
+		if named := c.member(alarm.GetMemberId()); named != nil && named.Etcd && named.Report.GetQuota() == 0 {
+			m, isFull = named, true
+		}
+	}
+	if isFull {
 		cause, steps := c.relieve(m)
 		clause, p.Context, p.Steps = "the database has reached its quota", cause+p.Context, steps
 	}
@@ -152,7 +170,7 @@ func (c *cluster) relieve(m *Member) (cause string, steps []Step) {
 	}
 
 	switch live := r.GetDbSizeInUse() - r.GetHistoryBytes(); {
-	case r.HistoryBytes == nil:
+	case r == nil || r.HistoryBytes == nil:
 		grow.Title = "If current values fill the database, raise --quota-backend-bytes."
 		steps = []Step{compact, retention, grow}
 	case float64(live) <= float64(r.GetQuota())*relievedPercent/100:
@@ -166,15 +184,31 @@ func (c *cluster) relieve(m *Member) (cause string, steps []Step) {
 			Text:  "Deleted keys take space until the next compaction.", Command: "etcdctl du", LastResort: true,
 		}}
 	}
-	// Only etcd needs this. Keelson reclaims space in the background.
-	if etcd := filter(c.members, func(m *Member) bool { return m.Etcd }); len(etcd) > 0 {
-		steps = slices.Insert(steps, 1, Step{
+	return cause, slices.Insert(steps, 1, c.defragmentSteps()...)
+}
+
+// defragmentSteps returns the steps that shrink the files of the etcd members. Keelson does that in the background.
+func (c *cluster) defragmentSteps() (steps []Step) {
+	etcd := filter(c.members, func(m *Member) bool { return m.Etcd })
+	if voters := filter(etcd, (*Member).isVoter); len(voters) > 0 {
+		step := Step{
 			Title:   "Defragment the members that run etcd.",
 			Text:    "Each of them stops responding while it does so.",
-			Command: "etcdctl defrag --endpoints " + endpoints(etcd),
+			Command: "etcdctl defrag --endpoints " + endpoints(voters),
+		}
+		if slices.ContainsFunc(voters, func(m *Member) bool { return m.Report == nil }) {
+			step.Text += " Run this on a machine that can reach them."
+		}
+		steps = append(steps, step)
+	}
+	if learners := filter(etcd, func(m *Member) bool { return !m.isVoter() }); len(learners) > 0 {
+		steps = append(steps, Step{
+			Title:   "Stop " + list(learners) + ", run this on the machine, and start the member again.",
+			Text:    "A learner that runs etcd cannot be defragmented while it runs. Use etcd's own etcdutl.",
+			Command: "etcdutl defrag --data-dir DATA-DIRECTORY",
 		})
 	}
-	return cause, steps
+	return steps
 }
 
 func (c *cluster) checkDiskSpace() {
@@ -183,10 +217,14 @@ func (c *cluster) checkDiskSpace() {
 		if total == 0 || free >= lowDiskBytes || free >= total/100*lowDiskPercent || m.State == Impaired {
 			continue
 		}
+		clause := fmt.Sprintf("%s has only %s of free disk space", m.Name, size(free))
+		if free == 0 {
+			clause = m.Name + " has no free disk space"
+		}
 		c.add(Problem{
 			Kind: DiskNearlyFull, Level: Warning, Short: "Disk nearly full",
-			Context: "It stops storing writes when the disk is full.", Steps: []Step{freeDiskStep([]*Member{m})},
-		}, fmt.Sprintf("%s has only %s of free disk space", m.Name, size(free)), m)
+			Context: "It stops storing writes when its files have to grow.", Steps: []Step{freeDiskStep([]*Member{m})},
+		}, clause, m)
 	}
 }
 
