@@ -92,7 +92,7 @@ func (p *probe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	lines, ok := p.run(r.Context(), w.Header(), q["exclude"])
 	if p.notes != nil {
 		for _, note := range p.notes() {
-			lines += "[!]" + note + "\n"
+			lines += "[!]" + safetext.Escape(note) + "\n"
 		}
 	}
 	lines += p.clusterLines(r)
@@ -147,14 +147,14 @@ func (p *probe) run(ctx context.Context, header http.Header, excluded []string) 
 		if reason := p.storage.Unfit(); reason != "" {
 			header.Set(config.StorageProblemHeader, reason)
 			// The other checks are skipped because their reads could wait for the request timeout.
-			return fmt.Sprintf("[-]%s failed: %s\n", storageCheck, reason), false
+			return fmt.Sprintf("[-]%s failed: %s\n", storageCheck, safetext.Escape(reason)), false
 		}
 	}
 	var b strings.Builder
 	ok = true
 	for _, reason := range p.closed.Active() {
 		ok = false
-		fmt.Fprintf(&b, "[-]%s failed: %s\n", reason.Name, reason.Text)
+		fmt.Fprintf(&b, "[-]%s failed: %s\n", reason.Name, safetext.Escape(reason.Text))
 	}
 	for _, c := range p.checks {
 		if slices.Contains(excluded, c.name) {
