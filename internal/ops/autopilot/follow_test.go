@@ -186,7 +186,7 @@ func TestMayResume(t *testing.T) {
 	}{
 		{"the twin runs", "dLf", twin, false},
 		{"the twin has stopped too", "dLf", all(twin, on("c", stopped)), true},
-		{"the twin has stopped with a newer log", "dLf", on("c", stopped, func(st *status) { st.Member, st.LastIndex = 1, 7 }),
+		{"the stopped twin is newer", "dLf", on("c", stopped, func(st *status) { st.Member, st.LastIndex = 1, 7 }),
 			false},
 		{"the twin is starting", "dLf", on("c", stopped, func(st *status) { st.Info = Info{} }), false},
 		{"the twin does not respond", "dL.", nil, false},
