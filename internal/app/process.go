@@ -109,6 +109,7 @@ func Main(ctx context.Context, sys System, start StartFunc) Exit {
 	})
 	if out.Done {
 		out.Stderr = safetext.HideSecrets(out.Stderr)
+		fmt.Fprint(sys.Stdout, out.Preface)
 		fmt.Fprint(sys.Stderr, out.Stderr)
 		fmt.Fprint(sys.Stdout, out.Stdout)
 		if cause, usage, _ := strings.Cut(out.Stderr, "\n"); out.Code != 0 && usage != "" {

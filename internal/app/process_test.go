@@ -143,7 +143,7 @@ func TestExitsBeforeLogging(t *testing.T) {
 		stdout, stderr string // prefixes
 	}{
 		{args: []string{"--version"}, stdout: "etcd Version: 3.7.5\nGit SHA: abc\nGo Version: go1.26\nGo OS/Arch: linux/amd64\n"},
-		{args: []string{"--help"}, stdout: "\nMember:\n  --name 'default'\n", stderr: "Usage:\n"},
+		{args: []string{"--help"}, stdout: "This is Keelson", stderr: "Usage:\n"},
 		{args: []string{"--nope"}, code: 2, stderr: "flag provided but not defined: -nope\nUsage:\n"},
 		{args: []string{"--log-level=x"}, code: 2, stderr: "panic: unrecognized level: \"x\"\n"},
 		{args: []string{"gateway", "start"}, code: 7},

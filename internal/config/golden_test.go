@@ -14,7 +14,8 @@ func TestHelpAndVersion(t *testing.T) {
 	if !out.Done || out.Code != 0 {
 		t.Fatalf("--help: got %+v, want an exit with code 0", out)
 	}
-	golden.File(t, filepath.Join("testdata", "help.txt"), "--- stderr\n"+out.Stderr+"--- stdout\n"+out.Stdout)
+	golden.File(t, filepath.Join("testdata", "help.txt"),
+		"--- stdout\n"+out.Preface+"--- stderr\n"+out.Stderr+"--- stdout\n"+out.Stdout)
 	_, out = parse("--version", nil, "")
 	golden.File(t, filepath.Join("testdata", "version.txt"), out.Stdout)
 	if _, short := parse("-h", nil, ""); short.Code != 0 || short.Stdout == "" {

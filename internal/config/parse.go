@@ -50,6 +50,8 @@ type Outcome struct {
 	Done           bool
 	Code           int
 	Stdout, Stderr string
+	// Preface is printed to stdout before both of them, so that it comes first on a terminal and in a pipe.
+	Preface string
 	// Notes are logged in order, before Err or Fatal.
 	Notes []Note
 	// Err is the reason why the configuration was rejected. The caller should log it as "failed to verify flags"
@@ -96,7 +98,7 @@ func Parse(in Input) (Config, Outcome) {
 	p.registerFormers()
 	if err := p.flags.Parse(in.Args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
-			return p.c, Outcome{Done: true, Stderr: introduction + stderr.String(), Stdout: HelpText()}
+			return p.c, Outcome{Done: true, Preface: introduction, Stderr: stderr.String(), Stdout: HelpText()}
 		}
 		return p.c, Outcome{Done: true, Code: 2, Stderr: stderr.String()}
 	}
