@@ -65,7 +65,7 @@ func backupVerdict(all ...*keelsonv1.BackupStatusResponse) error {
 }
 
 func (c *ctl) backupCheck(cmd *cobra.Command, cluster *bool) error {
-	cfg, endpoints, err := c.oneByOne(cmd, cluster)
+	cfg, endpoints, err := c.oneByOne(cmd, cluster, clientv3.WithSerializable())
 	if err != nil {
 		return err
 	}

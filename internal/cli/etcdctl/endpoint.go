@@ -28,7 +28,12 @@ func endpointCommand(c *ctl) *cobra.Command {
 
 // oneByOne returns the endpoints for a command that contacts each of them, and the configuration
 // for their clients. Discovered endpoints are only used to find the members.
-func (c *ctl) oneByOne(cmd *cobra.Command, cluster *bool) (clientv3.Config, []string, error) {
+// The options apply to the request for the member list.
+func (c *ctl) oneByOne(
+	cmd *cobra.Command,
+	cluster *bool,
+	options ...clientv3.OpOption,
+) (clientv3.Config, []string, error) {
 	cfg, err := c.configure(cmd)
 	if err != nil {
 		return cfg, nil, err
@@ -43,7 +48,7 @@ func (c *ctl) oneByOne(cmd *cobra.Command, cluster *bool) (clientv3.Config, []st
 	defer client.Close()
 	ctx, cancel := c.limited()
 	defer cancel()
-	members, err := client.MemberList(ctx)
+	members, err := client.MemberList(ctx, options...)
 	if err != nil {
 		return cfg, nil, fmt.Errorf("failed to fetch endpoints from etcd cluster member list: %w", err)
 	}

@@ -23,7 +23,7 @@ import (
 func operationsCommand[T any](c *ctl, use, short, command string, cluster *bool,
 	ask func(context.Context, keelsonv1.OperationsClient, string) (T, error), show func([]T) error) *cobra.Command {
 	return c.command(use, short, func(cmd *cobra.Command, _ []string) error {
-		cfg, endpoints, err := c.oneByOne(cmd, cluster)
+		cfg, endpoints, err := c.oneByOne(cmd, cluster, clientv3.WithSerializable()) // There may be no leader.
 		if err != nil {
 			return err
 		}

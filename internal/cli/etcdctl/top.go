@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/telemetry/traffic/report"
@@ -17,7 +18,7 @@ func topCommand(c *ctl) *cobra.Command {
 		if orders[f.sort] == nil || f.rows < 1 {
 			return badArguments("--sort must be cpu, requests, written, read or memory, and -n must be at least 1")
 		}
-		cfg, endpoints, err := c.oneByOne(cmd, &cluster)
+		cfg, endpoints, err := c.oneByOne(cmd, &cluster, clientv3.WithSerializable())
 		if err != nil {
 			return err
 		}
