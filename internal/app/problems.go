@@ -5,17 +5,26 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
 	"keelson/internal/base/memory"
+	"keelson/internal/consensus/replica"
 	"keelson/internal/server/admission"
 )
 
 // problems returns the health monitor's problems, followed by the kinds that only a report has.
 func (r *reporter) problems() (all []*keelsonv1.ReportedProblem) {
 	monitored := r.m.Server.Health.Problems()
+	// Every member notices that the cluster does not commit, so that must not look like a fault of its own.
+	if cause := r.m.replica.Condition().Cause; cause == replica.CommitStalled || r.commits.isStalled() {
+		isSymptom := func(p base.Problem) bool { return p.Kind == base.ProblemNotFollowing && cause == replica.CommitStalled }
+		monitored = append(slices.DeleteFunc(monitored, isSymptom), base.Problem{
+			Kind: base.ProblemNoCommits, Text: "a majority of the members does not store the leader's new entries",
+		})
+	}
 	for _, p := range slices.Concat(monitored, []base.Problem{
 		{Kind: base.ProblemDataDiffers, Text: r.dataDiffers()},
 		{Kind: base.ProblemDamage, Text: r.damage()},
@@ -37,8 +46,31 @@ func (r *reporter) problems() (all []*keelsonv1.ReportedProblem) {
 }
 
 func delaysWrites(p base.Problem) bool {
-	return p.Kind == base.ProblemDiskSlow || p.Kind == base.ProblemDiskFull || p.Kind == base.ProblemNotFollowing
+	return p.Kind == base.ProblemDiskSlow || p.Kind == base.ProblemDiskFull || p.Kind == base.ProblemNotFollowing ||
+		p.Kind == base.ProblemNoCommits
 }
+
+// stalledPolls is the number of election timeouts for which a leader may commit nothing although it has entries. The
+// replica waits much longer before it acts on that, but a survey must not call the cluster healthy meanwhile.
+const stalledPolls = 3
+
+// commitWatch notices a leader whose entries are not committed.
+type commitWatch struct {
+	committed base.Index // at the last poll
+	polls     atomic.Int32
+}
+
+// poll is called once per election timeout.
+func (w *commitWatch) poll(isLeader bool, committed, last base.Index) {
+	if isLeader && last > committed && committed == w.committed {
+		w.polls.Add(1)
+	} else {
+		w.polls.Store(0)
+	}
+	w.committed = committed
+}
+
+func (w *commitWatch) isStalled() bool { return w.polls.Load() >= stalledPolls }
 
 func (r *reporter) dataDiffers() string {
 	members := r.m.r.machine.Members

@@ -40,6 +40,7 @@ type reporter struct {
 	started   time.Time
 	resources *resourceMeter
 	pressure  memoryPressure
+	commits   commitWatch
 	history   refresher[historyCount]
 	// certificateExpiry is in Unix milliseconds. The Node sets it, because it owns the certificates.
 	certificateExpiry atomic.Int64
@@ -55,6 +56,9 @@ func newReporter(m *Member) *reporter {
 	r.resources.poll()
 	m.Server.Health.AddCheck(func() { r.pressure.poll(m.out.Clock.Now()) })
 	m.Server.Health.AddCheck(r.resources.poll)
+	m.Server.Health.AddCheck(func() {
+		r.commits.poll(m.replica.State().IsLeader, m.replica.Committed(), m.r.wal.LastIndex())
+	})
 	m.Server.Health.AddCheck(func() { m.peers.CountSilence(m.cfg.Raft.ElectionTimeout()) })
 	return r
 }

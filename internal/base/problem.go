@@ -28,6 +28,7 @@ const (
 
 	// These kinds appear only in a member's report for a survey. The features that they concern have their own metrics.
 	ProblemBackups     ProblemKind = "backups_failing" // backups cannot be written, or a restore would be incomplete
+	ProblemNoCommits   ProblemKind = "no_commits"      // there is a leader, but its entries are not committed
 	ProblemDamage      ProblemKind = "damaged_files"   // a scrub has found damage that was not repaired
 	ProblemDataDiffers ProblemKind = "data_differs"    // the last comparison found another member with other data
 	ProblemKeySource   ProblemKind = "key_source"      // the encryption key cannot be fetched, so a restart would fail

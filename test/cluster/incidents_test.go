@@ -74,7 +74,7 @@ var incidents = []incident{
 	},
 	{
 		name: "expiring-certificate", prepare: enableTLS, cause: installExpiringCertificate,
-		kind: diagnosis.Kind(base.ProblemCertificate), says: "WHO has a certificate that .* will expire soon",
+		kind: diagnosis.Kind(base.ProblemCertificate), says: "WHO has a certificate that will expire soon",
 	},
 	{
 		name: "greedy-client", prepare: useOneCore, cause: startGreedyClient,

@@ -231,9 +231,11 @@ type SurveyedMember struct {
 	// etcd means that the member is known to run etcd, which reports only to its clients and fills in fewer fields.
 	Etcd bool `protobuf:"varint,8,opt,name=etcd,proto3" json:"etcd,omitempty"`
 	// report is missing if the member has not responded, or has not revealed its status.
-	Report        *MemberReport `protobuf:"bytes,9,opt,name=report,proto3" json:"report,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Report *MemberReport `protobuf:"bytes,9,opt,name=report,proto3" json:"report,omitempty"`
+	// A client sets endpoint_failure if one of its endpoints is a client URL of this member, and has failed.
+	EndpointFailure string `protobuf:"bytes,10,opt,name=endpoint_failure,json=endpointFailure,proto3" json:"endpoint_failure,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SurveyedMember) Reset() {
@@ -327,6 +329,13 @@ func (x *SurveyedMember) GetReport() *MemberReport {
 		return x.Report
 	}
 	return nil
+}
+
+func (x *SurveyedMember) GetEndpointFailure() string {
+	if x != nil {
+		return x.EndpointFailure
+	}
+	return ""
 }
 
 // MemberReport is what a member says about itself. Making it waits for neither a quorum nor a disk.
@@ -1243,7 +1252,7 @@ const file_api_keelson_v1_survey_proto_rawDesc = "" +
 	"\amembers\x18\x03 \x03(\v2\x1a.keelson.v1.SurveyedMemberR\amembers\x129\n" +
 	"\tautopilot\x18\x04 \x01(\v2\x1b.keelson.v1.AutopilotStatusR\tautopilot\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\x12+\n" +
-	"\x11foreign_endpoints\x18\x06 \x03(\tR\x10foreignEndpoints\"\xa1\x03\n" +
+	"\x11foreign_endpoints\x18\x06 \x03(\tR\x10foreignEndpoints\"\xcc\x03\n" +
 	"\x0eSurveyedMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
@@ -1254,7 +1263,9 @@ const file_api_keelson_v1_survey_proto_rawDesc = "" +
 	"\x05reach\x18\x06 \x01(\x0e2 .keelson.v1.SurveyedMember.ReachR\x05reach\x12\x18\n" +
 	"\afailure\x18\a \x01(\tR\afailure\x12\x12\n" +
 	"\x04etcd\x18\b \x01(\bR\x04etcd\x120\n" +
-	"\x06report\x18\t \x01(\v2\x18.keelson.v1.MemberReportR\x06report\"{\n" +
+	"\x06report\x18\t \x01(\v2\x18.keelson.v1.MemberReportR\x06report\x12)\n" +
+	"\x10endpoint_failure\x18\n" +
+	" \x01(\tR\x0fendpointFailure\"{\n" +
 	"\x05Reach\x12\r\n" +
 	"\tNOT_ASKED\x10\x00\x12\r\n" +
 	"\tRESPONDED\x10\x01\x12\v\n" +

@@ -3,6 +3,7 @@ package survey
 import (
 	"context"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,7 +22,8 @@ const (
 	// a connection is probably down, so it gets only disconnectedTimeout.
 	connectedTimeout    = 2 * time.Second
 	disconnectedTimeout = time.Second
-	// reuseTime is how long after its start a finished survey is still given to new callers.
+	// reuseTime is how long after its start a finished survey is still given to new callers, unless a member has been
+	// added or removed.
 	reuseTime = 500 * time.Millisecond
 )
 
@@ -53,10 +55,11 @@ type Surveyor struct {
 
 // round is one survey, which may still be in progress.
 type round struct {
-	began  time.Time
-	done   chan struct{}
-	result *keelsonv1.SurveyResponse // never changed once done is closed
-	err    error
+	began   time.Time
+	members []base.MemberID // when it began
+	done    chan struct{}
+	result  *keelsonv1.SurveyResponse // never changed once done is closed
+	err     error
 }
 
 // New returns a Surveyor.
@@ -83,17 +86,21 @@ func (s *Surveyor) join() *round {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.cfg.Clock.Now()
+	var members []base.MemberID
+	for _, m := range s.cfg.Members() {
+		members = append(members, m.ID)
+	}
 	if r := s.latest; r != nil {
 		select {
 		case <-r.done:
-			if now.Sub(r.began) < reuseTime {
+			if now.Sub(r.began) < reuseTime && slices.Equal(r.members, members) {
 				return r
 			}
 		default:
 			return r
 		}
 	}
-	r := &round{began: now, done: make(chan struct{})}
+	r := &round{began: now, members: members, done: make(chan struct{})}
 	// The survey does not use the first caller's context, because the other callers may outlast it.
 	started := s.cfg.Life.Go("survey", func() {
 		defer close(r.done)

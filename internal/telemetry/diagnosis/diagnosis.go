@@ -14,6 +14,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
 )
 
 // Diagnosis is the verdict on a cluster. Its JSON form is the output of `etcdctl cluster status -w json`.
@@ -61,6 +62,7 @@ const (
 	MemberDown      Kind = "member_down"       // a member does not respond
 	MemberNew       Kind = "member_new"        // a member was added, but has never started
 	MemberClosed    Kind = "member_closed"     // a member runs, but does not serve clients
+	ClientPort      Kind = "client_port"       // a member serves, but the client cannot reach its endpoint
 	MemberBehind    Kind = "member_behind"     // a member lacks many entries
 	Partition       Kind = "partition"         // running members cannot reach each other
 	QuotaFull       Kind = "quota_full"        // the NOSPACE alarm is raised
@@ -125,7 +127,7 @@ func Diagnose(survey *keelsonv1.SurveyResponse, now time.Time) *Diagnosis {
 	// Among problems of one level, the order of the rules decides, so causes come before their symptoms.
 	for _, rule := range []func(){
 		c.checkEndpoints, c.checkOpen, c.checkLeader, c.checkCorruption, c.checkQuota, c.checkMembers, c.checkReported,
-		c.checkLinks, c.checkLag, c.checkDiskSpace, c.checkElections, c.checkPeers, c.checkRest,
+		c.checkLinks, c.checkClientPorts, c.checkLag, c.checkDiskSpace, c.checkElections, c.checkPeers, c.checkRest,
 	} {
 		rule()
 	}
@@ -171,6 +173,9 @@ func (c *cluster) checkRest() {
 func (c *cluster) isWritable() bool {
 	pilot := c.survey.GetAutopilot()
 	if c.leader == nil || pilot != nil && !pilot.GetOpen() || len(c.alarms("")) > 0 {
+		return false
+	}
+	if slices.ContainsFunc(c.members, func(m *Member) bool { return m.reports(base.ProblemNoCommits) }) {
 		return false
 	}
 	// If the members cannot be checked, the existence of a leader still shows that there is a quorum.

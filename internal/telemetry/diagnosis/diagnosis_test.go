@@ -94,6 +94,13 @@ func TestMembers(t *testing.T) {
 			healthy(4).lose(4, refused, brief).with(func(s survey) { s.member(4).Learner = true }),
 			"degraded: " + allServing + ", down; member_down", "", "m4 has been down",
 		},
+		"nothing is committed": {
+			healthy(3).problem(1, base.ProblemNoCommits), "stopped: " + allServing + "; no_commits", "", "large packets",
+		},
+		"a blocked client port": {
+			healthy(3).with(func(s survey) { s.member(2).EndpointFailure = "timeout" }),
+			"degraded: " + allServing + "; client_port", "endpoint health --endpoints http://h2:2379", "m2 runs but cannot",
+		},
 		"past elections": {
 			healthy(3).with(func(s survey) { s.report(2).LeaderChanges = 4 }),
 			"healthy: " + allServing + "; elections", "", "changed 4 times",
@@ -156,6 +163,10 @@ func TestSpace(t *testing.T) {
 			healthy(3).etcd(2).unreported(2, keelsonv1.SurveyedMember_RESPONDED).alarm("NOSPACE", 2, false), full,
 			"compact 42; defrag --endpoints http://h2:2379; alarm disarm", "on a machine that can reach them",
 		},
+		"full while backups fail": {
+			healthy(3).fill(990e6, 800e6).alarm("NOSPACE", 1, true).problem(1, base.ProblemBackups),
+			full + ", backups_failing", "!compact 42; backup check; !backup now --accept-loss", "First repair the backups",
+		},
 		"an etcd learner is full": {
 			healthy(3).etcd(3).alarm("NOSPACE", 3, false).with(func(s survey) { s.member(3).Learner = true }), full,
 			"compact 42; etcdutl defrag --data-dir DATA-DIRECTORY; alarm disarm", "Stop m3",
@@ -205,7 +216,7 @@ var reportedKinds = []struct {
 	{base.ProblemTLSFiles, "degraded: " + allServing, "tls status --cluster"},
 	{base.ProblemMemoryLow, "degraded: " + allServing, "du"},
 	{base.ProblemDataDiffers, "degraded: " + allServing, "endpoint hashkv --cluster"},
-	{base.ProblemBackups, "degraded: " + allServing, "backup check"},
+	{base.ProblemBackups, "degraded: " + allServing, "backup check; !backup now --accept-loss"},
 	{base.ProblemDamage, "degraded: " + allServing, "scrub status --cluster"},
 	{base.ProblemKeySource, "degraded: " + allServing, "encryption status --cluster"},
 	{base.ProblemOverload, "degraded: " + allServing, "top --once --endpoints http://h1:2379"},

@@ -49,6 +49,11 @@ func Gather(ctx context.Context, endpoints []string, ask Ask) (*keelsonv1.Survey
 	var urls []string
 	failures := map[*keelsonv1.SurveyedMember]error{}
 	for _, m := range best.GetMembers() {
+		for _, url := range m.GetClientUrls() {
+			if i := slices.IndexFunc(endpoints, sameAddress(url)); i >= 0 && errs[i] != nil {
+				m.EndpointFailure = status.Convert(errs[i]).Message()
+			}
+		}
 		if m.GetReport() != nil || len(m.GetClientUrls()) == 0 || len(urls) == maxAsked {
 			continue
 		}

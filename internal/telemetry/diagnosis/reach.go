@@ -287,7 +287,7 @@ func (c *cluster) explainMissing(m *Member) {
 		p.Context = strings.TrimSpace(p.Context + " If one more member fails, writes will stop.")
 	}
 	heardRecently := m.SilentMs > 0 && milliseconds(m.SilentMs) < RemovalDelay
-	if milliseconds(c.leader.contact(m).GetSilentMs()) >= RemovalDelay && !heardRecently {
+	if milliseconds(c.leader.contact(m).GetSilentMs()) >= RemovalDelay && !heardRecently && !failsTLS(m) {
 		p.Steps = append(p.Steps, c.replacementStep(m))
 	}
 	c.add(p, clause, m)
@@ -355,6 +355,27 @@ func (c *cluster) checkLinks() {
 		}, list(unreported)+verb(unreported, " is connected but has", " are connected but have")+" not reported",
 			unreported...)
 	}
+}
+
+// checkClientPorts reports members that the client was told to use, and that work but cannot be reached.
+func (c *cluster) checkClientPorts() {
+	blocked := filter(inState(c.members, Serving), func(m *Member) bool {
+		return m.surveyed.GetEndpointFailure() != "" && !c.hasProblem(m)
+	})
+	if len(blocked) == 0 {
+		return
+	}
+	c.add(Problem{
+		Kind: ClientPort, Level: Warning, Short: "Endpoint unreachable",
+		Context: fmt.Sprintf("The other members reach %s. The error here is: %.200s.",
+			verb(blocked, "it", "them"), safetext.Escape(blocked[0].surveyed.GetEndpointFailure())),
+		Steps: []Step{{
+			Title: "Check the network from here to " + verb(blocked, "its client URL", "their client URLs") + ".",
+			Text:  "Also check --listen-client-urls and the certificates.",
+
+			Command: "etcdctl endpoint health --endpoints " + endpoints(blocked),
+		}},
+	}, list(blocked)+verb(blocked, " runs", " run")+" but cannot be reached from here", blocked...)
 }
 
 func (c *cluster) checkLag() {

@@ -25,6 +25,10 @@ func (c *cluster) checkReported() {
 		switch kind {
 		case base.ProblemNoMajority:
 			continue // The survey shows more about this than one member knows.
+		case base.ProblemNoCommits:
+			if c.leader == nil || c.spareVoters() < 0 {
+				continue // An earlier rule or another kind gives the cause.
+			}
 		case base.ProblemWithdrawn:
 			members = filter(members, func(m *Member) bool { return m.State != Impaired })
 		default:
@@ -60,6 +64,12 @@ func (c *cluster) explain(r *keelsonv1.ReportedProblem, members []*Member) (Prob
 	case base.ProblemNotFollowing:
 		readLog.Text = "A member recovers by itself once its disk works again."
 		return problem(Critical, "Member impaired", readLog), who + " cannot store or apply writes"
+	case base.ProblemNoCommits:
+		return problem(Critical, "No commits", Step{
+			Title: "Check that large packets pass between the members, and that their disks respond.",
+			Text: "Heartbeats are small, so they still arrive if an MTU is wrong or a link is saturated. " +
+				"Writes resume by themselves.",
+		}), "the members are connected, but no write is being committed"
 	case base.ProblemWithdrawn:
 		return problem(Warning, "Member withdrawn", readLog), has + "stopped serving clients"
 	case base.ProblemOtherKeys, base.ProblemOtherGeneration, base.ProblemDataDiffers:
@@ -76,11 +86,15 @@ func (c *cluster) explain(r *keelsonv1.ReportedProblem, members []*Member) (Prob
 			Command: "etcdctl du",
 		}), has + "too little memory"
 	case base.ProblemCertificate:
+		what := "a certificate that will expire soon"
+		if at := members[0].Report.GetCertificateExpiresUnixMs(); at != 0 && at <= c.now.UnixMilli() {
+			what = "a certificate that has expired"
+		}
 		return problem(Warning, "Certificate expires", Step{
 			Title:   "Replace the certificate files on " + who + ".",
 			Text:    "New certificates and CAs take effect without a restart. This command shows who uses each CA.",
 			Command: "etcdctl tls status --cluster",
-		}), has + "a certificate that has expired or will expire soon"
+		}), has + what
 	case base.ProblemTLSFiles:
 		return problem(Warning, "Check TLS files", Step{
 			Title:   "Correct the TLS files on " + who + ".",
@@ -93,7 +107,11 @@ func (c *cluster) explain(r *keelsonv1.ReportedProblem, members []*Member) (Prob
 			Text: "This command tests the repository and says what is wrong. After the repair, it still reports the " +
 				"last failure until the next backup, which starts by itself within five minutes.",
 			Command: "etcdctl backup check",
-		}), "backups are failing"
+		}, Step{
+			Title:   "Only if backups are missing that cannot be brought back, give them up.",
+			Text:    "The times that they covered can then not be restored.",
+			Command: "etcdctl backup now --accept-loss", LastResort: true,
+		}), "backups are failing or incomplete"
 	case base.ProblemDamage:
 		return problem(Warning, "Damaged files", Step{
 			Title:   "Review the findings.",

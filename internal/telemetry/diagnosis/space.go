@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
 )
 
 const (
@@ -184,7 +185,17 @@ func (c *cluster) relieve(m *Member) (cause string, steps []Step) {
 			Text:  "Deleted keys take space until the next compaction.", Command: "etcdctl du", LastResort: true,
 		}}
 	}
-	return cause, slices.Insert(steps, 1, c.defragmentSteps()...)
+	steps = slices.Insert(steps, 1, c.defragmentSteps()...)
+	backupsFail := slices.ContainsFunc(c.members, func(m *Member) bool { return m.reports(base.ProblemBackups) })
+	if backupsFail && steps[0].Action == Compact {
+		steps[0].Text += " Changes that have not been backed up yet may then be missing from the backups for good."
+		steps[0].LastResort = true
+		steps = slices.Insert(steps, 0, Step{
+			Title: "First repair the backups, or else raise --quota-backend-bytes and restart the members one at a time.",
+			Text:  "The history that a compaction removes is still needed for the backups.",
+		})
+	}
+	return cause, steps
 }
 
 // defragmentSteps returns the steps that shrink the files of the etcd members. Keelson does that in the background.
