@@ -15,6 +15,7 @@ type chunkConn struct {
 	net.Conn
 	timeout time.Duration
 	reader  *identity   // of the member that requested the stream
+	renewal bool        // whether that member is still reading the connection that this one replaces
 	done    atomic.Bool // set once either end has closed the connection
 }
 

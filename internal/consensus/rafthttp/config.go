@@ -65,6 +65,9 @@ type Config struct {
 	// request, and must return the same pointer until the configuration changes. ALPN protocols are not offered,
 	// because etcd's listener negotiates h2 but does not support it.
 	TLS func() *tls.Config
+	// TLSLoads returns a number that grows whenever this member loads another certificate or other CAs. The Transport
+	// then replaces the connections that it has dialed. It may be nil.
+	TLSLoads func() uint64
 	// DialContext opens connections. If it is nil, a net.Dialer with keepalives is used.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
 }
@@ -146,6 +149,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Name == nil {
 		c.Name = func(base.MemberID) string { return "" }
+	}
+	if c.TLSLoads == nil {
+		c.TLSLoads = func() uint64 { return 0 }
 	}
 	if c.DialContext == nil {
 		c.DialContext = (&net.Dialer{Timeout: c.DialTimeout, KeepAlive: 30 * time.Second}).DialContext

@@ -96,6 +96,14 @@ func (r *renewingTripper) RoundTrip(req *http.Request) (*http.Response, error) {
 
 func (r *renewingTripper) closeIdle() { r.get().closeIdle() }
 
+// renew makes later requests use new connections.
+func (r *renewingTripper) renew() {
+	r.mu.Lock()
+	r.tls = nil
+	r.mu.Unlock()
+	r.get()
+}
+
 func (r *renewingTripper) get() tripper {
 	if r.cfg.TLS == nil {
 		return r.current // It never changes.

@@ -23,7 +23,8 @@
 // # Goroutines
 //
 // Each peer has two stream readers, two stream writers and two probers, plus up to four posters
-// while there are messages for the pipeline. Handlers run on goroutines of the HTTP server. A
+// while there are messages for the pipeline, and one goroutine for each stream that is being replaced
+// after a change of the TLS files (renew.go). Handlers run on goroutines of the HTTP server. A
 // snapshot is written on its own goroutine and sent on the caller's.
 //
 // # Ownership

@@ -58,11 +58,11 @@ func (t *Transport) serveStream(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p.learnFormat(r.Header)
-	t.serveConn(w, p, kind, parseIdentity(r.Header))
+	t.serveConn(w, p, kind, r.Header)
 }
 
 // serveConn passes the connection to the peer's stream writer and waits until the connection ends.
-func (t *Transport) serveConn(w http.ResponseWriter, p *peer, kind streamKind, reader *identity) {
+func (t *Transport) serveConn(w http.ResponseWriter, p *peer, kind streamKind, request http.Header) {
 	if !t.enter() {
 		reject(w, http.StatusServiceUnavailable, errStopped.Error())
 		return
@@ -78,7 +78,8 @@ func (t *Transport) serveConn(w http.ResponseWriter, p *peer, kind streamKind, r
 	if err := limitRetransmission(hijacked, t.cfg.WriteTimeout); err != nil {
 		t.logger.Debug("failed to limit retransmissions on a stream", zap.Error(err))
 	}
-	conn := &chunkConn{Conn: hijacked, timeout: t.cfg.WriteTimeout, reader: reader}
+	conn := &chunkConn{Conn: hijacked, timeout: t.cfg.WriteTimeout, reader: parseIdentity(request)}
+	conn.renewal = request.Get(headerRenewal) != ""
 	if err := conn.startResponse(h, t.cfg.Clock.Now()); err != nil {
 		conn.cut()
 		return

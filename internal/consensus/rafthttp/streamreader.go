@@ -32,6 +32,7 @@ const maxErrorBody = 4 << 10
 var (
 	errUnsupported = errors.New("the peer's version does not support this stream")
 	errGone        = errors.New("the peer says that this member was removed")
+	errStreamEnded = errors.New("the stream ended before its replacement was dialed")
 )
 
 // run returns when the peer is stopped or reports that this member was removed.
@@ -62,25 +63,26 @@ func (r *streamReader) awaitRedial() bool {
 	return r.p.ctx.Err() == nil
 }
 
-// session dials one connection and reads from it until it ends.
+// session dials one connection and reads from it, and from its replacements, until the stream ends.
 func (r *streamReader) session() error {
 	t := r.p.t
-	// Cancel the request however the session ends.
+	// Cancel the requests however the session ends.
 	ctx, cancel := context.WithCancel(r.p.ctx)
 	defer cancel()
-	resp, err := r.dial(ctx)
+	s, err := r.open(ctx, false)
 	if err != nil {
 		if r.p.ctx.Err() == nil && !errors.Is(err, errUnsupported) {
 			r.p.activity.failed(fmt.Errorf("failed to dial %s on %s (%w)", r.p.id, r.kind, err))
 		}
 		return err
 	}
-	defer resp.Body.Close()
 	r.p.cannotRead[r.kind].Store(false)
 	r.p.contact.noteArrival()
 	r.p.activity.succeeded()
 	t.logger.Info("established TCP streaming connection with remote peer", r.fields()...)
-	err = r.read(notingReader{resp.Body, &r.p.contact})
+	for s != nil {
+		s, err = r.follow(ctx, s)
+	}
 	if r.p.ctx.Err() != nil {
 		return err
 	}
@@ -91,8 +93,9 @@ func (r *streamReader) session() error {
 	return err
 }
 
-// read steps messages until the connection fails. It always returns an error.
-func (r *streamReader) read(body io.Reader) error {
+// read steps messages until the connection fails. It always returns an error. It calls onHeartbeat for each link
+// heartbeat.
+func (r *streamReader) read(body io.Reader, onHeartbeat func()) error {
 	t := r.p.t
 	d := &decoder{
 		kind:   r.kind,
@@ -112,6 +115,7 @@ func (r *streamReader) read(body io.Reader) error {
 		}
 		if m == nil {
 			r.p.heardHeartbeat()
+			onHeartbeat()
 			continue
 		}
 		if err := t.deliver(m); err != nil {
@@ -126,7 +130,7 @@ func (r *streamReader) read(body io.Reader) error {
 }
 
 // dial requests the stream and checks the response.
-func (r *streamReader) dial(ctx context.Context) (*http.Response, error) {
+func (r *streamReader) dial(ctx context.Context, renewal bool) (*http.Response, error) {
 	t := r.p.t
 	u := r.p.urls.pick()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at(u, r.kind.path()+"/"+t.cfg.ID.String()), nil)
@@ -137,6 +141,9 @@ func (r *streamReader) dial(ctx context.Context) (*http.Response, error) {
 	t.setHeaders(req.Header)
 	req.Header.Set(headerTo, r.p.id.String())
 	req.Header.Set(headerSnapshot, FormatRecords)
+	if renewal {
+		req.Header.Set(headerRenewal, "1")
+	}
 	resp, err := t.streams.RoundTrip(req)
 	if err != nil {
 		r.p.urls.failed(u)

@@ -57,7 +57,7 @@ func (w *streamWriter) attach(conn *chunkConn) {
 	if overtaken != nil {
 		overtaken.cut()
 	}
-	if old := w.writing.Load(); old != nil {
+	if old := w.writing.Load(); old != nil && !conn.renewal {
 		old.shortenDeadline()
 	}
 	w.q.signal()

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"runtime/pprof"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -29,6 +30,9 @@ type Transport struct {
 	posts               allowance        // bytes being read from requests, which any host can send
 	incoming            incoming         // the snapshot being received
 	removed             sync.Once        // for Raft.Removed
+
+	renewal   chan struct{} // holds a value while the replacement of a stream is being dialed
+	keptLoads atomic.Uint64 // Config.TLSLoads when the kept connections were last replaced
 
 	gate logGate // rate-limits log lines that peers can trigger
 
@@ -64,6 +68,8 @@ func New(cfg Config) *Transport {
 	cfg.DialContext = dialUntil(t.ctx, cfg.DialContext)
 	t.streams, t.pipelines = renewing(cfg, newStreamTripper), renewing(cfg, newPipelineTripper)
 	t.requests, t.snapshots = renewing(cfg, newRequestTripper), renewing(cfg, newSnapshotTripper)
+	t.renewal = make(chan struct{}, 1)
+	t.keptLoads.Store(cfg.TLSLoads())
 	t.gate.clock = cfg.Clock
 	t.mu.peers = map[base.MemberID]*peer{}
 	t.mu.remotes = map[base.MemberID]*remote{}
