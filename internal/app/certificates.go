@@ -141,7 +141,7 @@ func (s sides) problems(now time.Time) (expiring, broken string) {
 			continue
 		}
 		for _, c := range status.Untrusted {
-			failures = append(failures, fmt.Sprintf("the peer %q at %s cannot reconnect, because its certificate is %s",
+			failures = append(failures, fmt.Sprintf("the peer %q at %s is still connected with a certificate that is %s",
 				c.Name, cmp.Or(c.Host, "a Unix socket"), c.Reason))
 		}
 	}

@@ -38,7 +38,7 @@ type webConsole struct {
 func (n *Node) newConsole() *webConsole {
 	m := n.member
 	c := &webConsole{ready: m.Server.Ready(), callers: m.Server.Callers(), host: &hosted.Host{
-		Config: n.cfg, TLS: n.tls.client,
+		Config: n.cfg, TLS: n.tls.client, Clock: n.out.Clock,
 		Calls: &hosted.Calls{
 			MemberID: m.ID(), ClusterID: m.r.clusterID, Members: m.r.machine.Members.All, Auth: m.r.machine.Auth,
 			Peers: m.peers.HTTP, Logger: n.out.Logger,
@@ -143,6 +143,7 @@ func (c *webConsole) ConsoleCode(
 	if err != nil {
 		return nil, err
 	}
+	c.host.BindToCertificate(ctx, login)
 	return &keelsonv1.ConsoleCodeResponse{
 		Code: c.handler.NewCode(login, consoleCodeLife),
 		Urls: c.urls,

@@ -85,6 +85,7 @@ func (m *Member) newPeers() peers {
 		DialTimeout:  dialTimeout(m.cfg),
 		DialContext:  dial,
 		TLS:          m.out.toPeers(),
+		TLSLoads:     m.out.peerTLSLoads(),
 	})
 	return peers{t, &peerapi.Client{HTTP: m.calls.Transport(t.RoundTripper(), m.r.memberID)}}
 }

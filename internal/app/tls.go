@@ -163,6 +163,14 @@ func (o Outside) toPeers() func() *tls.Config {
 	return o.PeerTLS.SharedClient
 }
 
+// peerTLSLoads returns the counter that tells the peer transport to replace its connections. It is nil in some tests.
+func (o Outside) peerTLSLoads() func() uint64 {
+	if o.PeerTLS == nil {
+		return nil
+	}
+	return o.PeerTLS.Loads
+}
+
 // listen adds the listener of a URL to a group. One address can serve both with and without TLS.
 func (n *Node) listen(ctx context.Context, to []bound, b bound, o httpserver.ListenOptions) ([]bound, error) {
 	network, address := config.Address(b.url)

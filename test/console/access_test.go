@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/cookiejar"
+	"os"
 	"strings"
 	"testing"
 
@@ -188,13 +189,15 @@ func TestCertificates(t *testing.T) {
 	)(
 		t,
 	)
+	trusted := t.TempDir() + "/ca.crt"
+	check(t, os.WriteFile(trusted, must(os.ReadFile(files.CertFile))(t), 0o600))
 	m := startCluster(t, plan{
 		scheme: "https", ctl: []string{"--cacert", files.CertFile, "--cert", files.CertFile, "--key", files.KeyFile},
 		settings: settings{
 			"client-transport-security": settings{
 				"cert-file":       files.CertFile,
 				"key-file":        files.KeyFile,
-				"trusted-ca-file": files.CertFile,
+				"trusted-ca-file": trusted,
 			},
 		},
 	})[0]
@@ -219,6 +222,20 @@ func TestCertificates(t *testing.T) {
 	v.expect("tree", `{}`, 200)
 	m.ctl("--user root:pw user delete ann", "--user root:pw user add ann:other")
 	v.expect("overview", `{}`, 401)
+
+	// A session, its stream and an unused link all end with the CA of the certificate that obtained them.
+	v = newVisitor(t, linkPattern.FindString(m.ctl("--user root:pw console --at "+m.console)))
+	link = linkPattern.FindString(m.ctl("--user root:pw console --at " + m.console))
+	stream := v.open("watch", `{}`).Body
+	defer stream.Close()
+	v.expect("tree", `{}`, 200)
+	other := must(transport.SelfCert(zap.NewNop(), t.TempDir()+"/tls", []string{"127.0.0.1:0"}, 1))(t)
+	check(t, os.Rename(other.CertFile, trusted))
+	v.await("tree", `{}`, "Your session has ended.")
+	if events := string(must(io.ReadAll(stream))(t)); !strings.Contains(events, "sign-in") {
+		t.Errorf("events after the CA was removed = %q, want a sign-in", events)
+	}
+	stranger.expect("login", `{"code":"`+strings.Split(link, "#c=")[1]+`"}`, 401)
 }
 
 func TestUnprotectedConsoleIsRejected(t *testing.T) {

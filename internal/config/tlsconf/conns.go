@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -22,9 +23,8 @@ const (
 type tracked struct {
 	conn *tls.Conn
 	host string // the remote address without its port
-	name string // the common name at the handshake
+	id   *identity
 
-	id      *identity
 	verdict verdict
 	drainAt time.Time // when to drain the connection; zero if it may stay
 	closeAt time.Time // when to close it; zero until it is drained
@@ -40,7 +40,6 @@ func (s *Side) Track(c *tls.Conn, now time.Time) (release func()) {
 	}
 	t := &tracked{
 		conn:    c,
-		name:    state.PeerCertificates[0].Subject.CommonName,
 		id:      &identity{chain: state.PeerCertificates, seen: now},
 		verdict: verdict{ca: longestLivedRoot(state.VerifiedChains)},
 	}
@@ -53,9 +52,7 @@ func (s *Side) Track(c *tls.Conn, now time.Time) (release func()) {
 	if current.revokes(t.id) || !slices.ContainsFunc(current.cas, t.verdict.ca.Equal) {
 		t.verdict = current.verify(t.id, now)
 	}
-	if s.isPeer() {
-		s.notePeerLocked(t)
-	} else if t.verdict.err != nil {
+	if !s.isPeer() && t.verdict.err != nil {
 		t.drainAt = now
 		s.mu.leaving[t] = true
 	}
@@ -70,30 +67,33 @@ func (s *Side) Track(c *tls.Conn, now time.Time) (release func()) {
 
 func (s *Side) isPeer() bool { return s.o.Endpoint == "peer" }
 
-// notePeerLocked attributes the certificate of a peer's new connection to its older connections too.
-//
-// Raft streams stay open for months and are never closed for their certificate. What matters is whether the peer could
-// reconnect, which depends on the certificate that it has now. Every peer shows that certificate regularly, because it
-// probes the other members over new connections. A peer is recognized by its address and common name, or by its address
-// alone if the name has changed along with the CA. This affects only what Status reports, never who is let in.
-func (s *Side) notePeerLocked(latest *tracked) {
-	var sameName, otherCA []*tracked
-	for t := range s.mu.conns {
-		switch {
-		case t.host != latest.host:
-		case t.name == latest.name:
-			sameName = append(sameName, t)
-		case !t.verdict.ca.Equal(latest.verdict.ca):
-			otherCA = append(otherCA, t)
+// StillTrusts returns a function that reports whether the certificate of an accepted connection is still trusted, by
+// the same rules as for open connections. It is for credentials that were issued over the connection and outlive it.
+// The function is cheap unless the files have changed, and returns true if the connection had no verified certificate.
+func (s *Side) StillTrusts(state tls.ConnectionState, now func() time.Time) func() bool {
+	if len(state.VerifiedChains) == 0 {
+		return func() bool { return true }
+	}
+	// The connection may be older than its certificate's expiry, so the present is not a time at which it was valid.
+	id := &identity{chain: state.PeerCertificates, seen: validFrom(state.VerifiedChains[0])}
+	var (
+		mu      sync.Mutex
+		checked uint64 // the serial number of the trust that gave the result
+		trusted bool
+	)
+	return func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		if current := s.trust.Load(); current.serial != checked {
+			checked, trusted = current.serial, current.verify(id, now()).err == nil
 		}
+		return trusted
 	}
-	older := sameName
-	if len(older) == 0 {
-		older = otherCA
-	}
-	for _, t := range older {
-		t.id, t.verdict = latest.id, latest.verdict
-	}
+}
+
+// validFrom returns the first time at which all certificates of a verified chain were valid.
+func validFrom(chain []*x509.Certificate) time.Time {
+	return slices.MaxFunc(chain, func(a, b *x509.Certificate) int { return a.NotBefore.Compare(b.NotBefore) }).NotBefore
 }
 
 // verifyAll verifies all connections again, and schedules the closing of untrusted client connections. It also cancels

@@ -11,7 +11,9 @@
 // Unlike etcd, a Side can also follow changes to its CA file, if its owner calls [Side.Refresh] every
 // second. When the CAs or the revocation list change, Refresh verifies the connections registered with
 // [Side.Track] again. It closes untrusted client connections over ten seconds. Untrusted peer
-// connections only appear in [Side.Status], because a wrong file must not cost the quorum.
+// connections only appear in [Side.Status], because a wrong file must not cost the quorum. Each
+// connection counts under the certificate of its own handshake. [Side.StillTrusts] applies the same
+// check to credentials that outlive their connection.
 //
 // Package httpserver performs the handshakes and enforces their timeouts, package rafthttp does the
 // dialing, and package caller maps a common name to a user.

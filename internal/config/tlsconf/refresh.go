@@ -140,7 +140,7 @@ func (s *Side) watch(src *source, load func(contents [][]byte) error) error {
 }
 
 // watchCertificate watches one of the Side's own certificates. Handshakes read the files themselves, so this serves
-// only Status.
+// only Status and Loads.
 func (s *Side) watchCertificate(certFile, keyFile string) error {
 	src := &source{names: []string{certFile, keyFile}, limit: maxFileBytes, effect: "new connections fail"}
 	src.load = func(contents [][]byte) error {
@@ -159,6 +159,7 @@ func (s *Side) watchCertificate(certFile, keyFile string) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.mu.own[certFile] = &identity{chain: chain, seen: chain[0].NotBefore}
+		s.loads.Add(1)
 		return nil
 	}
 	return s.watch(src, src.load)
@@ -198,6 +199,7 @@ func (s *Side) watchRevocations(file string) {
 			return fmt.Errorf("not a revocation list in DER format: %w", err)
 		}
 		next := *s.trust.Load()
+		next.serial++
 		next.revoked = make(map[string]bool, len(list.RevokedCertificateEntries))
 		for _, entry := range list.RevokedCertificateEntries {
 			next.revoked[entry.SerialNumber.String()] = true

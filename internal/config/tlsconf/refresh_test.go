@@ -214,9 +214,33 @@ func TestPeersAreReportedButNotClosed(t *testing.T) {
 		}
 	}
 	wantUntrusted("m2", "m3")
-	// A probe with a new certificate shows that the peer could reconnect.
-	r.side.Track(r.handshake(r.clientOf(r.next, "m2")), r.clock)()
-	wantUntrusted("m3")
-	r.side.Track(r.handshake(r.clientOf(r.next, "renamed")), r.clock)()
-	wantUntrusted()
+	// A new certificate says nothing about the other connections from that name or address.
+	r.connect(r.clientOf(r.next, "m2"))
+	r.connect(r.clientOf(r.next, "renamed"))
+	wantUntrusted("m2", "m3")
+	want := []Caller{{"m2", "127.0.0.1", "", 1}, {"renamed", "127.0.0.1", "", 1}}
+	if got := r.side.Status(r.clock).CAs[0].Callers; !slices.Equal(got, want) {
+		t.Errorf("callers of the new CA: got %v, want %v", got, want)
+	}
+}
+
+func TestStillTrusts(t *testing.T) {
+	r := newRotation(t, "client")
+	now := func() time.Time { return r.clock }
+	aliceConn, bobConn := r.handshake(r.clientOf(r.bench, "alice")), r.handshake(r.clientOf(r.bench, "bob"))
+	r.clock = r.clock.Add(48 * time.Hour)
+	alice, bob := r.side.StillTrusts(aliceConn.ConnectionState(), now), r.side.StillTrusts(bobConn.ConnectionState(), now)
+	nobody := r.side.StillTrusts(tls.ConnectionState{}, now)
+	check := func(when string, want ...bool) {
+		t.Helper()
+		r.advance(2)
+		if got := []bool{alice(), bob(), nobody()}; !slices.Equal(got, want) {
+			t.Errorf("%s: trust in alice, bob and a client without a certificate = %v, want %v", when, got, want)
+		}
+	}
+	check("after the certificates expired", true, true, true)
+	r.revoke(r.serial)
+	check("after bob was revoked", true, false, true)
+	r.put("trusted.pem", r.next.caPEM())
+	check("after the CA was removed", false, false, true)
 }

@@ -51,6 +51,7 @@ type Side struct {
 
 	refreshing sync.Mutex // serializes Refresh, which is the only writer of trust after Open
 	trust      atomic.Pointer[trust]
+	loads      atomic.Uint64
 
 	mu struct {
 		sync.Mutex                      // never held while a file is read
@@ -77,7 +78,7 @@ func Open(o Options) (*Side, error) {
 	}
 	s.mu.own, s.mu.failures = map[string]*identity{}, map[*source]Failure{}
 	s.mu.conns, s.mu.leaving = map[*tracked]bool{}, map[*tracked]bool{}
-	s.trust.Store(&trust{dialing: s.client(nil)})
+	s.trust.Store(&trust{serial: 1, dialing: s.client(nil)})
 	if s.showing {
 		if err := s.watchCertificate(o.Files.CertFile, o.Files.KeyFile); err != nil {
 			return nil, s.unusable(err, "cert-file", "key-file")
@@ -172,6 +173,10 @@ func (s *Side) Client() *tls.Config { return s.client(s.trust.Load().pool) }
 // SharedClient is like Client, but returns the same configuration until the CAs change, so that a caller can tell when
 // they have. The caller must not modify the result.
 func (s *Side) SharedClient() *tls.Config { return s.trust.Load().dialing }
+
+// Loads returns how often the Side has loaded its certificates or CAs. A connection that was dialed at a lower count
+// may depend on a certificate that has been replaced.
+func (s *Side) Loads() uint64 { return s.loads.Load() }
 
 func (s *Side) client(pool *x509.CertPool) *tls.Config {
 	c := s.base()

@@ -14,7 +14,7 @@ import (
 type Status struct {
 	Own       []OwnCertificate // sorted by file
 	CAs       []TrustedCA      // in the order of the file
-	Untrusted []Caller         // those whose connections are open, but who could not connect again
+	Untrusted []Caller         // those with open connections whose certificates are no longer trusted
 	Failures  []Failure
 }
 

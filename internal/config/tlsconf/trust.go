@@ -13,6 +13,7 @@ import (
 
 // trust is an immutable version of a Side's CAs and revocation list.
 type trust struct {
+	serial  uint64 // counts the versions, from 1
 	cas     []*x509.Certificate
 	pool    *x509.CertPool  // if nil, the system's CAs are used
 	dialing *tls.Config     // the result of Side.SharedClient
@@ -21,7 +22,8 @@ type trust struct {
 
 // setCAs makes the Side trust the given CAs, or the system's if there are none.
 func (s *Side) setCAs(cas []*x509.Certificate) {
-	next := &trust{cas: cas, revoked: s.trust.Load().revoked}
+	previous := s.trust.Load()
+	next := &trust{serial: previous.serial + 1, cas: cas, revoked: previous.revoked}
 	if len(cas) > 0 {
 		next.pool = x509.NewCertPool()
 	}
@@ -30,6 +32,7 @@ func (s *Side) setCAs(cas []*x509.Certificate) {
 	}
 	next.dialing = s.client(next.pool)
 	s.trust.Store(next)
+	s.loads.Add(1)
 }
 
 // parseCAs returns the distinct certificates in a CA file.

@@ -10,7 +10,10 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
 
+	"keelson/internal/base/clock"
 	"keelson/internal/base/errs"
 	"keelson/internal/config"
 	"keelson/internal/config/tlsconf"
@@ -28,6 +31,7 @@ type Host struct {
 	Config *config.Config
 	Calls  *Calls
 	TLS    *tlsconf.Side // the client port's TLS settings; may be nil
+	Clock  clock.Clock
 }
 
 // isOpen reports whether clients can connect without any credentials. With --auth-file they never can, because
@@ -91,6 +95,18 @@ func (h *Host) LoginOf(who auth.Caller) (*console.Login, error) {
 		return nil, errs.ErrPermissionDenied
 	}
 	return l, nil
+}
+
+// BindToCertificate makes a login end when the client certificate of the call that ctx belongs to is revoked or loses
+// its CA. This applies even if the user came from a token, because the certificate is what let the client in.
+func (h *Host) BindToCertificate(ctx context.Context, l *console.Login) {
+	p, ok := peer.FromContext(ctx)
+	if !ok || h.TLS == nil {
+		return
+	}
+	info, _ := p.AuthInfo.(credentials.TLSInfo)
+	valid, trusted := l.Valid, h.TLS.StillTrusts(info.State, h.Clock.Now)
+	l.Valid = func() bool { return valid() && trusted() }
 }
 
 // login returns a login that ends when authentication is switched on or off, the user is deleted, or
