@@ -148,8 +148,8 @@ func (d disk) checkRaftLog() error {
 		return err
 	}
 	return fmt.Errorf("it has data, but no raft log. If the member has run with --wal-dir, stop it, move the *.wal "+
-		"files from there to %s, and start it again. If the log is lost and the other members have the data, "+
-		"move %s away", d.dirs.WAL, d.dirs.Member)
+		"files from there to %s, and start it again. If the log is lost and the cluster has a leader, "+
+		"move %s away; without a leader, first see what etcdutl recover --member can save", d.dirs.WAL, d.dirs.Member)
 }
 
 func (d disk) mark() wal.Mark {

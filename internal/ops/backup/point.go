@@ -100,8 +100,9 @@ func revisionsSince(start, now time.Time) int64 {
 
 // StartRevision returns the revision at which a restored cluster should start, so that clients never see a revision
 // twice. The result exceeds the highest known revision by at least a billion. It also grows with the time, and
-// thereby exceeds what earlier restores have served, even if they left no trace. A clock that is too far ahead to
-// be right is ignored.
+// thereby exceeds what earlier restores have served, even if they left no trace, unless those followed each other
+// within three hours: each then ran a billion ahead of the one before, and so ahead of the clock. A clock that is
+// too far ahead to be right is ignored.
 func StartRevision(highest int64, now time.Time) int64 {
 	return clampStart(highest+revisionMargin, revisionsSince(revisionEpoch, now))
 }

@@ -172,6 +172,9 @@ func (c *cluster) checkRest() {
 
 func (c *cluster) isWritable() bool {
 	pilot := c.survey.GetAutopilot()
+	if len(c.members) == 0 {
+		return pilot.GetOpen() // The machine that was asked has no member, and knows only this much.
+	}
 	if c.leader == nil || pilot != nil && !pilot.GetOpen() || len(c.alarms("")) > 0 {
 		return false
 	}

@@ -47,6 +47,9 @@ func (m *Manager) Problem() string {
 		return "files in the backup repository are missing or damaged"
 	case tookOver && figures.Gaps > 0:
 		return "the backups have a gap, so some points in time cannot be restored"
+	case tookOver && figures.LaterGenerations > 0:
+		return "the repository has a later generation, so another cluster may have replaced this one; " +
+			"see `etcdctl backup list`, and if that generation is not needed, move its directory elsewhere"
 	case recheck != nil:
 		return fmt.Sprintf("the stored files could not be read again: %v", recheck)
 	case cleanup != nil:
