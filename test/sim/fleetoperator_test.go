@@ -206,7 +206,7 @@ func (f *fleet) follow(m *machine, reason string) bool {
 		f.wipe(f.listed...)
 	case says("is not wanted"), says("stop the members of one of them"):
 		f.keepOneCluster()
-	case says("add it to the list, or stop it"):
+	case says("add it to the list, or stop it"), says("so correct that list"):
 		f.listLeader()
 		for _, other := range f.all() {
 			if !slices.Contains(f.listed, other) {

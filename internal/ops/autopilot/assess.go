@@ -61,9 +61,9 @@ func (s *survey) survivors() ([]*status, *control.Error) {
 		return nil, err
 	}
 	if sought := s.statuses(func(st *status) bool { return st.Seeker != "" }); len(sought) > 0 {
-		return nil, notYet("%s has the data of a cluster that expects %s to join, but is not in --peers. "+
-			"It may have the only copy; add it to the list, or stop it",
-			address(sought[0].Seeker), sought[0].title())
+		return nil, notYet("%s has the data of a cluster that expects %s to join, but is not in the --peers of %s. "+
+			"It may have the only copy, so correct that list; stop it only if its data is obsolete",
+			address(sought[0].Seeker), sought[0].title(), sought[0].Name)
 	}
 	var holders []*status
 	for _, r := range s.listed() {

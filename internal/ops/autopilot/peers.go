@@ -71,8 +71,10 @@ func (p *Pilot) noteSeeker(query url.Values) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !slices.Contains(p.mu.list, seeker) {
-		p.mu.seeker, p.mu.soughtAt = fmt.Sprintf("%.200s", seeker), p.cfg.Clock.Now()
+	// If several members ask, the same one is named each time, so that the reason for waiting does not keep changing.
+	seeker, now := fmt.Sprintf("%.200s", seeker), p.cfg.Clock.Now()
+	if !slices.Contains(p.mu.list, seeker) && (seeker == p.mu.seeker || now.Sub(p.mu.soughtAt) >= settleTime/2) {
+		p.mu.seeker, p.mu.soughtAt = seeker, now
 	}
 }
 

@@ -89,7 +89,11 @@ func (c *cluster) checkOpen() {
 		Steps: []Step{},
 	}
 	if pilot.GetOpen() {
-		p.Level, p.Short = Warning, "No member here"
+		c.add(Problem{
+			Kind: Autopilot, Level: Warning, Short: "No member here", Context: "It sees this: " + p.Sentence,
+			Steps: []Step{{Title: "For the details, ask a machine that is a member."}},
+		}, "the machine that you asked runs no member")
+		return
 	}
 	c.problems = append(c.problems, p)
 }
@@ -127,15 +131,23 @@ func (c *cluster) checkPeers() {
 		members := peers[reason]
 		p := Problem{Kind: Autopilot, Level: Warning, Short: "Autopilot", Context: c.sentence(reason), Steps: []Step{}}
 		clause := list(members) + verb(members, " is ", " are ") + string(members[0].State)
-		if members[0].State == Serving {
+		switch members[0].State {
+		case Serving:
 			clause = "autopilot on " + list(members) + " has work left"
+		case Unreachable:
+			clause = list(members) + verb(members, " is in --peers but does", " are in --peers but do") + " not respond"
+			p.Steps = []Step{{Title: "Start " + verb(members, "it", "them") + ", or correct --peers."}}
+		default:
 		}
 		c.add(p, clause, members...)
 	}
 	if !slices.ContainsFunc(c.problems, func(p Problem) bool { return p.Level != Info }) {
 		c.problems = append(c.problems, Problem{
 			Kind: Autopilot, Level: Warning, Short: "Autopilot", Sentence: safetext.Escape(pilot.GetSummary()),
-			Steps: []Step{{Title: "Check again in a few seconds."}},
+			Steps: []Step{
+				{Title: "Check again in a few seconds."},
+				{Title: "If it lasts, make sure that all machines have the same --peers."},
+			},
 		})
 	}
 }

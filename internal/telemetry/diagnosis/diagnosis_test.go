@@ -94,6 +94,10 @@ func TestMembers(t *testing.T) {
 			healthy(4).lose(4, refused, brief).with(func(s survey) { s.member(4).Learner = true }),
 			"degraded: " + allServing + ", down; member_down", "", "m4 has been down",
 		},
+		"only the follower can dial": {
+			healthy(3).lose(2, refused, brief).with(func(s survey) { s.contact(1, 3).Connected = false }),
+			"degraded: serving, down, serving; member_down, partition", "", "m1 and m3 can connect in only one direction",
+		},
 		"nothing is committed": {
 			healthy(3).problem(1, base.ProblemNoCommits), "stopped: " + allServing + "; no_commits", "", "large packets",
 		},

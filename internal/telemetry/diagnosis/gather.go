@@ -73,6 +73,12 @@ func Gather(ctx context.Context, endpoints []string, ask Ask) (*keelsonv1.Survey
 	for _, m := range best.GetMembers() {
 		noteFailure(m, failures[m])
 	}
+	// A member that was removed does not know it at first, and goes on reporting its old membership.
+	current := chooseSurvey(append([]*keelsonv1.SurveyResponse{best}, surveys...))
+	if current != best && find(current, best.GetMemberId()) == nil {
+		current.ForeignEndpoints = best.GetForeignEndpoints()
+		return current, nil
+	}
 	return best, nil
 }
 
@@ -130,7 +136,7 @@ func find(s *keelsonv1.SurveyResponse, id uint64) *keelsonv1.SurveyedMember {
 // merge adds what another survey of the same cluster knows. It keeps the reason why a member could not be reached, even
 // if the other survey has its report, because that is the cause of a partition.
 func merge(into, from *keelsonv1.SurveyResponse) {
-	if into.GetAutopilot() == nil {
+	if into.GetAutopilot() == nil || !into.GetAutopilot().GetOpen() && from.GetAutopilot().GetOpen() {
 		into.Autopilot = from.GetAutopilot()
 	}
 	for _, m := range into.GetMembers() {

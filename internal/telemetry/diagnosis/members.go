@@ -90,7 +90,9 @@ func (m *Member) contact(other *Member) *keelsonv1.Contact {
 func (m *Member) hears(other *Member) bool {
 	contact := m.contact(other)
 	if replication := contact.GetReplication(); replication != nil && !replication.GetSnapshot() {
-		return contact.GetConnected() && replication.GetActive()
+		// Raft also works if only one side can dial the other, and that does not count as connected.
+		mayRun := contact.GetConnected() || other.surveyed.GetReach() != keelsonv1.SurveyedMember_REFUSED
+		return mayRun && replication.GetActive()
 	}
 	return contact.GetConnected() && milliseconds(contact.GetSilentMs()) < settleTime
 }

@@ -55,6 +55,10 @@ func (c *cluster) checkLeader() {
 		c.explainNoMajority(missing)
 		return
 	}
+	var start []Step
+	if len(missing) > 0 {
+		start = []Step{{Title: "Bring back " + list(missing) + ".", Text: c.sentence(c.describeMissing(missing))}}
+	}
 	impaired := inState(voters, Impaired)
 	if len(voters)-len(missing)-len(impaired) < quorum(len(voters)) {
 		return // The members' own problems say why.
@@ -65,7 +69,7 @@ func (c *cluster) checkLeader() {
 		c.add(Problem{
 			Kind: Partition, Level: Critical, Short: "No leader",
 			Context: "There is no leader until a majority of them is connected." + c.failures(running),
-			Steps:   []Step{c.networkStep(running)},
+			Steps:   append([]Step{c.networkStep(running)}, start...),
 		}, list(running)+" are running but cannot reach each other", running...)
 		return
 	}
@@ -75,11 +79,10 @@ func (c *cluster) checkLeader() {
 	}
 	c.add(Problem{
 		Kind: NoLeader, Level: Critical, Short: "No leader", Context: "An election normally takes a few seconds.",
-		Steps: []Step{
-			{Title: "Check again in a few seconds."},
-			{Title: "If it lasts, look for a slow disk or network in the members' logs.",
-				Text: "If the members are far apart, raise --election-timeout."},
-		},
+		Steps: slices.Concat([]Step{{Title: "Check again in a few seconds."}}, start, []Step{{
+			Title: "If it lasts, look for a slow disk or network in the members' logs.",
+			Text:  "If the members are far apart, raise --election-timeout.",
+		}}),
 	}, clause, missing...)
 }
 
@@ -138,6 +141,9 @@ func (c *cluster) describeMissing(missing []*Member) string {
 func (c *cluster) failures(members []*Member) string {
 	var b strings.Builder
 	for _, m := range members {
+		if isIdle(c.peerOf(m)) && m.Report == nil {
+			continue // It responds to autopilot, and merely runs no member.
+		}
 		failure := fmt.Sprintf("%.200s", safetext.Escape(m.surveyed.GetFailure()))
 		if !strings.HasSuffix(failure, "?") {
 			failure += "."
@@ -331,9 +337,19 @@ func (c *cluster) checkLinks() {
 	lost := func(a, b *Member) bool {
 		return a.misses(b) && milliseconds(a.contact(b).GetSilentMs()) >= settleTime && !b.hasJustStarted()
 	}
+	halfOpen := func(a, b *Member) bool {
+		return a.hears(b) && !a.contact(b).GetConnected() && b.Report != nil && !b.hasJustStarted()
+	}
 	for i, a := range serving {
 		for _, b := range serving[i+1:] {
-			if pair := []*Member{a, b}; lost(a, b) || lost(b, a) {
+			switch pair := []*Member{a, b}; {
+			case halfOpen(a, b) || halfOpen(b, a):
+				c.add(Problem{
+					Kind: Partition, Level: Warning, Short: "Network fault",
+					Context: "Replication still works, but snapshots and forwarded requests may fail." + c.failures(pair),
+					Steps:   []Step{c.networkStep(pair)},
+				}, list(pair)+" can connect in only one direction", pair...)
+			case lost(a, b) || lost(b, a):
 				c.add(Problem{
 					Kind: Partition, Level: Warning, Short: "Network fault",
 					Context: "Both reach the leader, but they may be unable to elect another one." + c.failures(pair),
