@@ -24,6 +24,7 @@ import (
 	"keelson/internal/state/membership"
 	"keelson/internal/storage/checkpoint"
 	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/wal"
 	"keelson/internal/storage/revlog"
 )
 
@@ -318,7 +319,7 @@ func TestRecoverPowerCuts(t *testing.T) {
 						t.Fatalf("starting without a member: %v", err)
 					}
 					b.disk = before
-				} else if _, err := disk.Stat(dirs.WAL); ownDisk && dirs.HasCheckpoint(disk) && err != nil {
+				} else if ownDisk && dirs.HasCheckpoint(disk) && !wal.Exist(disk, dirs.WAL) {
 					state = "no raft log" // the member refuses to start
 				}
 				seen[state]++

@@ -185,14 +185,19 @@ func (a *application) moveRaftLog(from, to string) error {
 	if err := vfs.SyncParents(a.FS, to); err != nil {
 		return err
 	}
-	for _, name := range names {
+	// The oldest file goes first and each move is durable, so that a crash never leaves a log without its end.
+	for _, name := range slices.Sorted(slices.Values(names)) {
 		if !strings.Contains(name, ".wal") { // A disk has other entries too, such as lost+found.
 			continue
 		}
 		if err := a.FS.Rename(path.Join(from, name), path.Join(to, name)); err != nil {
 			return err
 		}
+		if err := errors.Join(a.FS.SyncDir(to), a.FS.SyncDir(from)); err != nil {
+			return err
+		}
 	}
+	// An earlier run may have been killed before it synced its last move.
 	if err := a.FS.SyncDir(to); err != nil {
 		return err
 	}
