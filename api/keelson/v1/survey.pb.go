@@ -141,6 +141,8 @@ type SurveyResponse struct {
 	Partial bool `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`
 	// foreign_endpoints lists the client's endpoints that belong to another cluster.
 	ForeignEndpoints []string `protobuf:"bytes,6,rep,name=foreign_endpoints,json=foreignEndpoints,proto3" json:"foreign_endpoints,omitempty"`
+	// removed_endpoints lists the client's endpoints at which a member runs that has been removed from the cluster.
+	RemovedEndpoints []string `protobuf:"bytes,7,rep,name=removed_endpoints,json=removedEndpoints,proto3" json:"removed_endpoints,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -213,6 +215,13 @@ func (x *SurveyResponse) GetPartial() bool {
 func (x *SurveyResponse) GetForeignEndpoints() []string {
 	if x != nil {
 		return x.ForeignEndpoints
+	}
+	return nil
+}
+
+func (x *SurveyResponse) GetRemovedEndpoints() []string {
+	if x != nil {
+		return x.RemovedEndpoints
 	}
 	return nil
 }
@@ -1244,7 +1253,7 @@ const file_api_keelson_v1_survey_proto_rawDesc = "" +
 	"\n" +
 	"\x1bapi/keelson/v1/survey.proto\x12\n" +
 	"keelson.v1\"\x0f\n" +
-	"\rSurveyRequest\"\x84\x02\n" +
+	"\rSurveyRequest\"\xb1\x02\n" +
 	"\x0eSurveyResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -1252,7 +1261,8 @@ const file_api_keelson_v1_survey_proto_rawDesc = "" +
 	"\amembers\x18\x03 \x03(\v2\x1a.keelson.v1.SurveyedMemberR\amembers\x129\n" +
 	"\tautopilot\x18\x04 \x01(\v2\x1b.keelson.v1.AutopilotStatusR\tautopilot\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\x12+\n" +
-	"\x11foreign_endpoints\x18\x06 \x03(\tR\x10foreignEndpoints\"\xcc\x03\n" +
+	"\x11foreign_endpoints\x18\x06 \x03(\tR\x10foreignEndpoints\x12+\n" +
+	"\x11removed_endpoints\x18\a \x03(\tR\x10removedEndpoints\"\xcc\x03\n" +
 	"\x0eSurveyedMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +

@@ -135,7 +135,7 @@ func (c *cluster) checkPeers() {
 		case Serving:
 			clause = "autopilot on " + list(members) + " has work left"
 		case Unreachable:
-			clause = list(members) + verb(members, " is in --peers but does", " are in --peers but do") + " not respond"
+			clause = list(members) + verb(members, " is in --peers but has", " are in --peers but have") + " not joined"
 			p.Steps = []Step{{Title: "Start " + verb(members, "it", "them") + ", or correct --peers."}}
 		default:
 		}

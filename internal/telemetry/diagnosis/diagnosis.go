@@ -63,6 +63,7 @@ const (
 	MemberNew       Kind = "member_new"        // a member was added, but has never started
 	MemberClosed    Kind = "member_closed"     // a member runs, but does not serve clients
 	ClientPort      Kind = "client_port"       // a member serves, but the client cannot reach its endpoint
+	MemberRemoved   Kind = "member_removed"    // a member that was removed still runs at one of the client's endpoints
 	MemberBehind    Kind = "member_behind"     // a member lacks many entries
 	Partition       Kind = "partition"         // running members cannot reach each other
 	QuotaFull       Kind = "quota_full"        // the NOSPACE alarm is raised
@@ -127,7 +128,8 @@ func Diagnose(survey *keelsonv1.SurveyResponse, now time.Time) *Diagnosis {
 	// Among problems of one level, the order of the rules decides, so causes come before their symptoms.
 	for _, rule := range []func(){
 		c.checkEndpoints, c.checkOpen, c.checkLeader, c.checkCorruption, c.checkQuota, c.checkMembers, c.checkReported,
-		c.checkLinks, c.checkClientPorts, c.checkLag, c.checkDiskSpace, c.checkElections, c.checkPeers, c.checkRest,
+		c.checkRemoved, c.checkLinks, c.checkClientPorts, c.checkLag, c.checkDiskSpace, c.checkElections, c.checkPeers,
+		c.checkRest,
 	} {
 		rule()
 	}

@@ -31,6 +31,7 @@ type Ask func(ctx context.Context, endpoint string) (*keelsonv1.SurveyResponse, 
 // If no endpoint returns the membership, the error joins those of all endpoints.
 func Gather(ctx context.Context, endpoints []string, ask Ask) (*keelsonv1.SurveyResponse, error) {
 	surveys, errs := askAll(ctx, endpoints, ask)
+	given := surveys
 	best := chooseSurvey(surveys)
 	if best == nil {
 		return nil, cmp.Or(errors.Join(errs...), errors.New("no endpoint has returned the list of members"))
@@ -77,7 +78,12 @@ func Gather(ctx context.Context, endpoints []string, ask Ask) (*keelsonv1.Survey
 	current := chooseSurvey(append([]*keelsonv1.SurveyResponse{best}, surveys...))
 	if current != best && find(current, best.GetMemberId()) == nil {
 		current.ForeignEndpoints = best.GetForeignEndpoints()
-		return current, nil
+		best = current
+	}
+	for i, s := range given {
+		if s.GetMemberId() != 0 && s.GetClusterId() == best.GetClusterId() && find(best, s.GetMemberId()) == nil {
+			best.RemovedEndpoints = append(best.RemovedEndpoints, endpoints[i])
+		}
 	}
 	return best, nil
 }

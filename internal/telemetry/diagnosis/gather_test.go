@@ -124,3 +124,24 @@ func TestGather(t *testing.T) {
 		}
 	}
 }
+
+// TestGatherThroughRemovedMember asks m3, which is cut off and has not learned that it was removed.
+func TestGatherThroughRemovedMember(t *testing.T) {
+	ask := func(_ context.Context, endpoint string) (*keelsonv1.SurveyResponse, error) {
+		if endpoint != "h3" {
+			return healthy(2).each(func(r *keelsonv1.MemberReport) { r.AppliedIndex++ }).SurveyResponse, nil
+		}
+		s := healthy(3).isolate(3, long).unreported(1, notAsked).unreported(2, notAsked)
+		s.MemberId = 3
+		return s.SurveyResponse, nil
+	}
+	s, err := Gather(t.Context(), []string{"h3"}, ask)
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := Diagnose(s, testNow)
+	if len(d.Members) != 2 || !d.Writable || len(d.Problems) != 1 || d.Problems[0].Kind != MemberRemoved {
+		t.Errorf("the diagnosis has %d members and the problems %+v, want a writable cluster of 2 with only %s",
+			len(d.Members), d.Problems, MemberRemoved)
+	}
+}

@@ -36,6 +36,16 @@ func (c *cluster) checkEndpoints() {
 	}, strangers+english.PluralWord(len(foreign), " belongs", " belong")+" to a different cluster")
 }
 
+func (c *cluster) checkRemoved() {
+	for _, endpoint := range c.survey.GetRemovedEndpoints() {
+		c.add(Problem{
+			Kind: MemberRemoved, Level: Warning, Short: "Removed member runs",
+			Context: "Clients that use it get errors, or stale data if they allow that.",
+			Steps:   []Step{{Title: "Stop it, and take it out of your clients' endpoints."}},
+		}, "the member at "+safetext.Escape(endpoint)+" has been removed and still runs")
+	}
+}
+
 // checkLeader explains why there is no leader.
 func (c *cluster) checkLeader() {
 	if c.leader != nil || len(c.members) == 0 {
@@ -109,6 +119,11 @@ func (c *cluster) explainNoMajority(missing []*Member) {
 	}
 	if len(silent) > 0 {
 		p.Steps = append(p.Steps, c.reachStep(silent))
+	}
+	running := filter(c.members, func(m *Member) bool { return m.Report != nil })
+	if slices.ContainsFunc(running, func(m *Member) bool { return slices.ContainsFunc(running, m.misses) }) {
+		p.Context += " The members that run cannot all reach each other either."
+		p.Steps = append(p.Steps, c.networkStep(running))
 	}
 	recovery := Step{
 		Title: "Only if " + verb(missing, "its disk is", "their disks are") +
@@ -310,7 +325,7 @@ func (c *cluster) replacementStep(m *Member) Step {
 	}
 	return Step{
 		Title:   "Only if its disk is lost for good, remove it and add a new member.",
-		Text:    "A member that was removed cannot come back with its data.",
+		Text:    "A member that was removed cannot come back with its data. Add its replacement with etcdctl member add.",
 		Command: "etcdctl member remove " + c.reference(m), LastResort: true,
 	}
 }
