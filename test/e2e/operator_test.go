@@ -190,6 +190,24 @@ func TestTakenPort(t *testing.T) {
 	}
 }
 
+// TestStatusOfLoneMember asks a member that has started without a majority, and so delays ordinary requests.
+func TestStatusOfLoneMember(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	m := harness.NewCluster(t, 3)[0]
+	m.Launch()
+	deadline := time.Now().Add(time.Minute)
+	for {
+		out, _ := harness.Command(t, "etcdctl", "--endpoints", m.ClientAddr, "cluster", "status").CombinedOutput()
+		if strings.Contains(string(out), "At least 2 of the 3 voters") {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("cluster status printed the following, want it to say that there is no majority:\n%s", out)
+		}
+	}
+}
+
 // TestUnusableDataDir checks that the error names the unusable directory and gives the reason.
 func TestUnusableDataDir(t *testing.T) {
 	skipIfShort(t)

@@ -231,7 +231,8 @@ func (f *fakePeers) next(request string) string {
 }
 
 func (f *fakePeers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == "/version" || r.Method == "PRI" { // The client checks for signs of life, or for HTTP/2.
+	isProbe := r.Method == http.MethodGet && r.URL.Path == control.SurveyPath
+	if isProbe || r.Method == "PRI" { // The client checks for signs of life, or for HTTP/2.
 		http.NotFound(w, r)
 		return
 	}

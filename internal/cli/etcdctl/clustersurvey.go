@@ -94,7 +94,8 @@ func (s *surveyor) probe(ctx context.Context, client *controlClient, endpoint st
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	_, err := client.exchange(endpoint, newRequest(ctx, http.MethodGet, "/version", nil))
+	// A GET of this path is rejected at once, also by a member that delays other requests until it has a majority.
+	_, err := client.exchange(endpoint, newRequest(ctx, http.MethodGet, control.SurveyPath, nil))
 	if f, failed := errors.AsType[*endpointFailure](err); failed && (f.kind == notConnected || ctx.Err() != nil) {
 		return err
 	}
