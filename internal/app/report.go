@@ -178,6 +178,9 @@ func (r *reporter) contacts(progress map[base.MemberID]replica.MemberProgress) (
 			MemberId: uint64(other.ID), Connected: c.Connected, SilentMs: c.Silence.Milliseconds(),
 			NeverHeard: !c.Heard, RoundTripUs: c.RoundTrip.Microseconds(),
 		}
+		if c.RedialErr != nil {
+			contact.RedialFailure = strings.ToValidUTF8(c.RedialErr.Error(), "?")
+		}
 		if p, ok := progress[other.ID]; ok {
 			contact.Replication = &keelsonv1.Replication{Active: p.RecentActive, Snapshot: p.Snapshot}
 			if p.Match > 0 {

@@ -585,7 +585,9 @@ type Contact struct {
 	// round_trip_us is 0 if it has not been measured.
 	RoundTripUs int64 `protobuf:"varint,5,opt,name=round_trip_us,json=roundTripUs,proto3" json:"round_trip_us,omitempty"`
 	// replication is set only by the leader.
-	Replication   *Replication `protobuf:"bytes,6,opt,name=replication,proto3" json:"replication,omitempty"`
+	Replication *Replication `protobuf:"bytes,6,opt,name=replication,proto3" json:"replication,omitempty"`
+	// redial_failure is set if only connections from before a change of this member's TLS files still work.
+	RedialFailure string `protobuf:"bytes,7,opt,name=redial_failure,json=redialFailure,proto3" json:"redial_failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -660,6 +662,13 @@ func (x *Contact) GetReplication() *Replication {
 		return x.Replication
 	}
 	return nil
+}
+
+func (x *Contact) GetRedialFailure() string {
+	if x != nil {
+		return x.RedialFailure
+	}
+	return ""
 }
 
 type Replication struct {
@@ -1314,7 +1323,7 @@ const file_api_keelson_v1_survey_proto_rawDesc = "" +
 	"generation\x125\n" +
 	"\abackups\x18\x15 \x01(\v2\x1b.keelson.v1.ReportedBackupsR\abackups\x123\n" +
 	"\tresources\x18\x16 \x01(\v2\x15.keelson.v1.ResourcesR\tresourcesB\x10\n" +
-	"\x0e_history_bytes\"\xe1\x01\n" +
+	"\x0e_history_bytes\"\x88\x02\n" +
 	"\aContact\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x1c\n" +
 	"\tconnected\x18\x02 \x01(\bR\tconnected\x12\x1b\n" +
@@ -1322,7 +1331,8 @@ const file_api_keelson_v1_survey_proto_rawDesc = "" +
 	"\vnever_heard\x18\x04 \x01(\bR\n" +
 	"neverHeard\x12\"\n" +
 	"\rround_trip_us\x18\x05 \x01(\x03R\vroundTripUs\x129\n" +
-	"\vreplication\x18\x06 \x01(\v2\x17.keelson.v1.ReplicationR\vreplication\"i\n" +
+	"\vreplication\x18\x06 \x01(\v2\x17.keelson.v1.ReplicationR\vreplication\x12%\n" +
+	"\x0eredial_failure\x18\a \x01(\tR\rredialFailure\"i\n" +
 	"\vReplication\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\bR\x06active\x12\x1b\n" +
 	"\x06behind\x18\x02 \x01(\x04H\x00R\x06behind\x88\x01\x01\x12\x1a\n" +

@@ -19,6 +19,8 @@ type Contact struct {
 	Heard   bool
 	// RoundTrip is 0 unless the last probe succeeded.
 	RoundTrip time.Duration
+	// RedialErr is set while a stream still works, but its replacement fails after a change of the TLS files.
+	RedialErr error
 }
 
 // Contact returns the state of the connection to a peer. It is the zero value if the peer is unknown.
@@ -29,6 +31,9 @@ func (t *Transport) Contact(id base.MemberID) Contact {
 	}
 	c := p.contact.describe()
 	_, c.Connected = p.activity.activeSince()
+	if err := p.contact.redialErr.Load(); err != nil {
+		c.RedialErr = *err
+	}
 	return c
 }
 
@@ -49,7 +54,8 @@ const keptRoundTrips = 3
 
 // contact measures a peer's silence and round-trip time.
 type contact struct {
-	arrived atomic.Bool // whether anything has arrived since the last call of count
+	arrived   atomic.Bool           // whether anything has arrived since the last call of count
+	redialErr atomic.Pointer[error] // see Contact.RedialErr
 
 	mu struct {
 		sync.Mutex

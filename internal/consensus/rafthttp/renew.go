@@ -70,9 +70,11 @@ func (r *streamReader) follow(ctx context.Context, s *openStream) (next *openStr
 // replace dials until it has a replacement for old, and then waits for old to end. It returns nil if old ends first.
 func (r *streamReader) replace(ctx context.Context, old *openStream, ended <-chan struct{}) *openStream {
 	t := r.p.t
+	defer r.p.contact.redialErr.Store(nil)
 	for {
 		next, err := r.openInTurn(ctx, ended)
 		if err == nil {
+			r.p.contact.redialErr.Store(nil)
 			t.logger.Info("replaced a stream after a change of the TLS files", r.fields()...)
 			if !r.awaitEnd(ctx, ended) {
 				old.cancel() // Whoever is at the other end must not be able to keep the old connection in use.
@@ -82,6 +84,7 @@ func (r *streamReader) replace(ctx context.Context, old *openStream, ended <-cha
 		if err == errStreamEnded || r.awaitEnd(ctx, ended) {
 			return nil
 		}
+		r.p.contact.redialErr.Store(&err)
 		const text = "cannot connect to a peer with the new TLS files; keeping the old connection"
 		if t.gate.open(text) {
 			t.logger.Warn(text, append(r.fields(), zap.Error(err))...)

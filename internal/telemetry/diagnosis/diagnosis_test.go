@@ -98,6 +98,10 @@ func TestMembers(t *testing.T) {
 			healthy(3).lose(2, refused, brief).with(func(s survey) { s.contact(1, 3).Connected = false }),
 			"degraded: serving, down, serving; member_down, partition", "", "m1 and m3 can connect in only one direction",
 		},
+		"only old connections work": {
+			healthy(3).with(func(s survey) { s.contact(3, 1).RedialFailure = "bad certificate" }),
+			"degraded: " + allServing + "; tls_files", "tls status --cluster", "m1 and m3 cannot reconnect",
+		},
 		"nothing is committed": {
 			healthy(3).problem(1, base.ProblemNoCommits), "stopped: " + allServing + "; no_commits", "", "large packets",
 		},

@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -358,6 +359,14 @@ func (c *cluster) checkLinks() {
 	for i, a := range serving {
 		for _, b := range serving[i+1:] {
 			switch pair := []*Member{a, b}; {
+			case a.contact(b).GetRedialFailure() != "" || b.contact(a).GetRedialFailure() != "":
+				failure := cmp.Or(a.contact(b).GetRedialFailure(), b.contact(a).GetRedialFailure())
+				c.add(Problem{
+					Kind: Kind(base.ProblemTLSFiles), Level: Warning, Short: "Check TLS files",
+					Context: fmt.Sprintf("Only their old connections work, so a restart would separate them. "+
+						"The error is: %.200s.", safetext.Escape(failure)),
+					Steps: []Step{certificateStep},
+				}, list(pair)+" cannot reconnect with their present TLS files", pair...)
 			case halfOpen(a, b) || halfOpen(b, a):
 				c.add(Problem{
 					Kind: Partition, Level: Warning, Short: "Network fault",
@@ -380,7 +389,9 @@ func (c *cluster) checkLinks() {
 			Context: verb(unreported, "Its", "Their") + " disk, space and certificates were not checked." +
 				c.failures(unreported),
 			Steps: []Step{{
-				Title: "Ask again.", Text: "If it lasts, the machine is overloaded, or can be reached in only one direction.",
+				Title: "Ask again, and if it lasts, read the " + verb(unreported, "member's log.", "members' logs."),
+				Text: "A certificate or key that is wrong, an overloaded machine, and a network that works in only one " +
+					"direction all look like this.",
 				Command: "etcdctl cluster status --endpoints " + endpoints(unreported),
 			}},
 		}, list(unreported)+verb(unreported, " is connected but has", " are connected but have")+" not reported",

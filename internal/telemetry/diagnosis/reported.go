@@ -97,8 +97,9 @@ func (c *cluster) explain(r *keelsonv1.ReportedProblem, members []*Member) (Prob
 		}), has + what
 	case base.ProblemTLSFiles:
 		return problem(Warning, "Check TLS files", Step{
-			Title:   "Correct the TLS files on " + who + ".",
-			Text:    "Do not restart the member until then.",
+			Title: "Correct the TLS files on " + who + ", or on the peer that is named above.",
+			Text: "Do not restart a member whose files are wrong. If all files are right and only a connection from before " +
+				"a rotation is left, restart " + who + " to end it, one member at a time.",
 			Command: "etcdctl tls status --cluster",
 		}), has + "a problem with TLS files"
 	case base.ProblemBackups:
@@ -166,6 +167,11 @@ func (c *cluster) slowDiskSteps(slow []*Member) (steps []Step) {
 // can name files, buckets and key services.
 func Redact(survey *keelsonv1.SurveyResponse) {
 	for _, m := range survey.GetMembers() {
+		for _, contact := range m.GetReport().GetContacts() {
+			if contact.GetRedialFailure() != "" {
+				contact.RedialFailure = "shown only to the root role"
+			}
+		}
 		for _, p := range m.GetReport().GetProblems() {
 			p.Subject = ""
 			switch base.ProblemKind(p.GetKind()) {
