@@ -24,8 +24,8 @@ import (
 	"keelson/internal/state/membership"
 	"keelson/internal/storage/checkpoint"
 	"keelson/internal/storage/datadir"
-	"keelson/internal/storage/wal"
 	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
 )
 
 // TestRecover destroys random members and then runs `etcdutl recover` with every possible number of survivors. The
