@@ -111,6 +111,13 @@ func (c *machineClock) NewTimer(d time.Duration) clock.Timer {
 	return t
 }
 
+// AfterFunc implements clock.Clock.
+func (c *machineClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
+	t := &machineTimer{clock: c, call: f}
+	t.Reset(d)
+	return t.Stop
+}
+
 // NewTicker implements clock.Clock.
 func (c *machineClock) NewTicker(d time.Duration) clock.Ticker {
 	if d <= 0 {
@@ -125,6 +132,7 @@ func (c *machineClock) NewTicker(d time.Duration) clock.Ticker {
 type machineTimer struct {
 	clock  *machineClock
 	c      chan time.Time // holds one value
+	call   func()         // set instead of c by AfterFunc
 	period time.Duration
 
 	mu    sync.Mutex
@@ -173,6 +181,9 @@ func (t *machineTimer) deliver(arm int) {
 	defer t.mu.Unlock()
 	if t.arm != arm {
 		return
+	}
+	if t.call != nil {
+		go t.call()
 	}
 	select {
 	case t.c <- t.clock.Now():

@@ -10,6 +10,8 @@ type Clock interface {
 	NewTimer(d time.Duration) Timer
 	// NewTicker returns a ticker that fires every d, which must be positive. A slow reader misses ticks.
 	NewTicker(d time.Duration) Ticker
+	// AfterFunc calls f on a goroutine of its own after d, unless stop is called first. No goroutine exists until then.
+	AfterFunc(d time.Duration, f func()) (stop func() bool)
 }
 
 // Timer is a time.Timer. As in Go 1.23, no stale value is received after Stop or Reset returns.
@@ -31,6 +33,8 @@ type Real struct{}
 func (Real) Now() time.Time                   { return time.Now() }
 func (Real) NewTimer(d time.Duration) Timer   { return realTimer{time.NewTimer(d)} }
 func (Real) NewTicker(d time.Duration) Ticker { return realTicker{time.NewTicker(d)} }
+
+func (Real) AfterFunc(d time.Duration, f func()) (stop func() bool) { return time.AfterFunc(d, f).Stop }
 
 type realTimer struct{ t *time.Timer }
 

@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"runtime/pprof"
@@ -20,6 +21,10 @@ type Group struct {
 	mu     sync.Mutex // so that no goroutine is added while Stop waits
 	wg     sync.WaitGroup
 	timers sync.Pool // stopped timers, pooled because every request needs one for its timeout
+
+	// timeouts holds the context.CancelCauseFunc of each running WithTimeout, and is guarded by mu. Unlike
+	// context.AfterFunc, a list cancels them in an order that the simulator can replay.
+	timeouts list.List
 }
 
 // New returns a Group that measures time with c.
@@ -57,6 +62,9 @@ func (g *Group) Go(name string, f func()) bool {
 func (g *Group) Stop() {
 	g.mu.Lock()
 	g.cancel(errs.ErrStopped)
+	for e := g.timeouts.Front(); e != nil; e = e.Next() {
+		e.Value.(context.CancelCauseFunc)(errs.ErrStopped)
+	}
 	g.mu.Unlock()
 	g.wg.Wait()
 }
@@ -90,21 +98,27 @@ func (g *Group) Sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // WithTimeout returns a context that is canceled after d or when the group stops. Use WaitError to find out
-// which of the two happened.
+// which of the two happened. It starts no goroutine, because that would wake another thread for each request.
 func (g *Group) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	t := g.Timer(d)
-	go func() {
-		defer g.Release(t)
-		select {
-		case <-t.C():
-			cancel(context.DeadlineExceeded)
-		case <-g.Done():
-			cancel(errs.ErrStopped)
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, func() { cancel(context.Canceled) }
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.Stopping() {
+		cancel(errs.ErrStopped)
+		return ctx, func() {}
+	}
+	listed := g.timeouts.PushBack(cancel)
+	end := func(cause error) {
+		cancel(cause)
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.timeouts.Remove(listed)
+	}
+	stop := g.clock.AfterFunc(d, func() { end(context.DeadlineExceeded) })
+	return ctx, func() {
+		stop()
+		end(context.Canceled)
+	}
 }
 
 // Cause returns ErrStopped if ctx was canceled because its group stopped, and ctx.Err() otherwise.

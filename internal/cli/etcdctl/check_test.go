@@ -20,6 +20,7 @@ import (
 // hastyClock jumps ahead by the duration of each new timer, so a minute of steady load takes only as long as
 // its requests.
 type hastyClock struct {
+	frozenClock
 	mu  sync.Mutex
 	now time.Time
 }
@@ -36,8 +37,6 @@ func (h *hastyClock) NewTimer(d time.Duration) clock.Timer {
 	h.now = h.now.Add(d)
 	return frozenClock{}.NewTimer(d)
 }
-
-func (h *hastyClock) NewTicker(time.Duration) clock.Ticker { return silentTicker{} }
 
 // metrics imitates a server's /metrics endpoint, returning a different body for each request.
 type metrics struct {

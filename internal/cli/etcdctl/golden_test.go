@@ -174,6 +174,11 @@ func (frozenClock) NewTimer(time.Duration) clock.Timer {
 	return firedTimer(fired)
 }
 
+func (frozenClock) AfterFunc(_ time.Duration, f func()) func() bool {
+	go f()
+	return func() bool { return false }
+}
+
 // NewTicker returns a ticker without ticks: scenarios must not depend on their number.
 func (frozenClock) NewTicker(time.Duration) clock.Ticker { return silentTicker{} }
 

@@ -66,8 +66,6 @@ const unknownPause = 100 * time.Millisecond
 // await waits until there is a leader that appears in the local member list. The returned
 // context ends when the leader changes.
 func (t *Tracker) await(ctx context.Context) (membership.Member, context.Context, error) {
-	again := t.cfg.Life.Timer(unknownPause)
-	defer t.cfg.Life.Release(again)
 	for {
 		epoch := t.currentEpoch()
 		if m, ok := t.cfg.Members.Get(t.cfg.Replica.State().Leader); ok {
@@ -76,14 +74,17 @@ func (t *Tracker) await(ctx context.Context) (membership.Member, context.Context
 			}
 			return m, epoch, nil
 		}
+		again := t.cfg.Life.Timer(unknownPause)
 		select {
 		case <-epoch.Done():
 		case <-again.C():
-			again.Reset(unknownPause)
 		case <-ctx.Done():
-			if errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
-				return membership.Member{}, nil, errs.ErrNoLeader
-			}
+		}
+		t.cfg.Life.Release(again)
+		switch {
+		case errors.Is(context.Cause(ctx), context.DeadlineExceeded):
+			return membership.Member{}, nil, errs.ErrNoLeader
+		case ctx.Err() != nil:
 			return membership.Member{}, nil, lifecycle.WaitError(ctx)
 		}
 	}

@@ -59,6 +59,15 @@ func (f *Clock) NewTimer(d time.Duration) clock.Timer {
 	return t
 }
 
+// AfterFunc implements clock.Clock. Until the function is started, it counts as a running timer.
+func (f *Clock) AfterFunc(d time.Duration, call func()) (stop func() bool) {
+	t := &timer{clock: f, call: call}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.armLocked(t, d)
+	return t.Stop
+}
+
 // NewTicker implements clock.Clock. As in package time, d must be positive.
 func (f *Clock) NewTicker(d time.Duration) clock.Ticker {
 	if d <= 0 {
@@ -197,6 +206,9 @@ func (f *Clock) disarmLocked(t *timer) bool {
 
 // fireLocked sends t's due time on its channel. If the previous value was not received, the new value is dropped.
 func (f *Clock) fireLocked(t *timer) {
+	if t.call != nil {
+		go t.call()
+	}
 	select {
 	case t.c <- t.due:
 	default:
@@ -224,6 +236,7 @@ func (f *Clock) wakeLocked() {
 type timer struct {
 	clock  *Clock
 	c      chan time.Time // holds one value
+	call   func()         // set instead of c by AfterFunc
 	period time.Duration
 
 	// Guarded by clock.mu.
