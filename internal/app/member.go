@@ -525,6 +525,7 @@ func (m *Member) Stop() error {
 	m.hub.Close()
 	m.Server.Stop()
 	m.peers.Stop()
+	m.peers.CloseRenewals()
 	m.background.Wait()
 	m.r.log = m.Server.Log() // a replaced log is closed by its last reader
 	return m.r.close()

@@ -22,6 +22,8 @@ type local struct {
 
 func (l local) ClusterID() base.ClusterID { return l.s.cfg.ClusterID }
 
+func (l local) Context() context.Context { return l.s.Life().Context() }
+
 func (l local) Members() []membership.Member { return l.s.cfg.Machine.Members.All() }
 
 func (l local) Versions() (server, cluster, storage string) { return l.s.Versions.All() }

@@ -22,6 +22,8 @@ import (
 type Client struct {
 	// HTTP sends the requests. It limits the time for dialing; each call's context limits the rest.
 	HTTP http.RoundTripper
+
+	renewals keptConn
 }
 
 // Members returns the members by ascending ID, and the cluster ID. A member that is starting may
@@ -215,16 +217,34 @@ func (c *Client) send(
 	body []byte,
 	limit int64,
 ) (*reply, error) {
-	what := method + " " + url
+	resp, err := c.roundTrip(ctx, method, url, header, body)
+	if err != nil {
+		return nil, err
+	}
+	return readReply(method+" "+url, resp, limit)
+}
+
+// roundTrip makes one request, and leaves the response body to the caller.
+func (c *Client) roundTrip(
+	ctx context.Context,
+	method, url string,
+	header http.Header,
+	body []byte,
+) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", what, err)
+		return nil, fmt.Errorf("%s %s: %w", method, url, err)
 	}
 	req.Header = header
 	resp, err := c.HTTP.RoundTrip(req)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", what, err)
+		return nil, fmt.Errorf("%s %s: %w", method, url, err)
 	}
+	return resp, nil
+}
+
+// readReply reads the body of a response, up to the given limit in bytes, and closes it.
+func readReply(what string, resp *http.Response, limit int64) (*reply, error) {
 	defer resp.Body.Close()
 	b, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	if err != nil {

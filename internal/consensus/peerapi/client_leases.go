@@ -71,17 +71,15 @@ func decodeTimeToLive(b []byte) (LeaseTTLReply, error) {
 	}, nil
 }
 
-// postIdempotent posts a request that is safe to repeat. The nil idempotency key, which is not sent, lets
-// net/http retry when the peer has just closed an idle connection, as etcd does after five seconds.
-func (c *Client) postIdempotent(ctx context.Context, url, kind string, body []byte, limit int64) (*reply, error) {
-	header := http.Header{"X-Idempotency-Key": nil}
-	header.Set("Content-Type", kind)
-	return c.send(ctx, http.MethodPost, url, header, body, limit)
+// idempotent returns the headers of a POST that is safe to repeat. The nil idempotency key, which is not sent,
+// lets net/http retry when the peer has just closed an idle connection, as etcd does after five seconds.
+func idempotent(contentType string) http.Header {
+	return http.Header{"X-Idempotency-Key": nil, "Content-Type": {contentType}}
 }
 
 // askLease posts a request about one lease.
 func (c *Client) askLease(ctx context.Context, url string, body []byte, limit int64) (*reply, error) {
-	r, err := c.postIdempotent(ctx, url, "application/protobuf", body, limit)
+	r, err := c.send(ctx, http.MethodPost, url, idempotent("application/protobuf"), body, limit)
 	switch {
 	case err != nil:
 		return nil, err

@@ -23,11 +23,13 @@ func serve(t *testing.T, h http.Handler) (*Client, string) {
 	t.Helper()
 	server := httptest.NewServer(h)
 	transport := &http.Transport{}
+	c := &Client{HTTP: transport}
 	t.Cleanup(func() {
+		c.CloseRenewals()
 		transport.CloseIdleConnections()
 		server.Close()
 	})
-	return &Client{HTTP: transport}, server.URL
+	return c, server.URL
 }
 
 // TestRoundTrip checks that the client decodes what the handler encodes.

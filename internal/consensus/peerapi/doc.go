@@ -9,7 +9,7 @@
 //	GET  /members/hashkv           hash of the key space at a revision
 //	POST /leases                   renew a lease (protobuf)
 //	POST /leases/internal          remaining time of a lease (protobuf)
-//	POST /keelson/v1/renewals      renew many leases (Keelson only, see renewals.go)
+//	POST /keelson/v1/renewals      renew many leases (Keelson only, see renewals.go and upgrade.go)
 //	GET  /downgrade/enabled        whether a downgrade is in progress
 //
 // Keelson's own endpoints for records and digests are served separately, behind a Verifier, which
@@ -22,7 +22,7 @@
 // for the member list and 64 KiB otherwise. Memory is allocated only as bytes arrive. The context limits
 // the duration of a client's call; on the serving side, Local must enforce its own time limits.
 //
-// The package does not handle /raft (see package rafthttp), connections, TLS, the choice of URLs or
+// The package does not handle /raft (see package rafthttp), dialing, TLS, the choice of URLs or
 // retries, and it leaves the content of responses to Local. Only Verifier starts goroutines, one for
 // each URL that it calls back.
 package peerapi

@@ -13,6 +13,8 @@ import (
 // modify the results.
 type Local interface {
 	ClusterID() base.ClusterID
+	// Context returns a context that ends when the member stops.
+	Context() context.Context
 	// Members returns the known members by ascending ID.
 	Members() []membership.Member
 	// Versions returns the versions of the server, the cluster and the storage. The last two are

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 
 	"keelson/internal/base"
@@ -49,13 +50,42 @@ func (h *handler) renewals(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
+	if r.Header.Get("Upgrade") == renewalProtocol {
+		conn, buffered, err := http.NewResponseController(w).Hijack()
+		if err == nil {
+			h.serveUpgraded(conn, buffered.Reader, ttls)
+			return
+		}
+	}
 	send(w, binaryType, encodeNumbers(ttls))
 }
 
 // RenewLeases asks the leader to renew 1 to MaxRenewals leases. It returns a result for each lease: the TTL
 // in seconds, RenewalNotFound or RenewalPending. If it returns ErrNoBatches, use RenewLease instead.
 func (c *Client) RenewLeases(ctx context.Context, url string, ids []base.LeaseID) ([]int64, error) {
-	r, err := c.postIdempotent(ctx, url+pathRenewals, binaryType, encodeNumbers(ids), maxSmallReply)
+	header := idempotent(binaryType)
+	if c.renewals.acquire() {
+		defer c.renewals.release()
+		ttls, ok := c.renewals.renew(ctx, url, ids)
+		if ok {
+			return ttls, nil
+		}
+		header.Set("Connection", "Upgrade")
+		header.Set("Upgrade", renewalProtocol)
+	}
+	resp, err := c.roundTrip(ctx, http.MethodPost, url+pathRenewals, header, encodeNumbers(ids))
+	if err != nil {
+		return nil, err
+	}
+	conn, writable := resp.Body.(io.ReadWriteCloser)
+	if resp.StatusCode == http.StatusSwitchingProtocols && writable && header.Get("Upgrade") != "" {
+		return c.renewals.adopt(ctx, url, conn, len(ids))
+	}
+	if resp.StatusCode == http.StatusSwitchingProtocols {
+		_ = resp.Body.Close() // reading it would not end with ctx
+		return nil, fmt.Errorf("POST %s: unexpected change of protocol", url+pathRenewals)
+	}
+	r, err := readReply("POST "+url+pathRenewals, resp, maxSmallReply)
 	switch {
 	case err != nil:
 		return nil, err
@@ -89,7 +119,10 @@ func decodeRenewals(b []byte, n int) ([]int64, error) {
 }
 
 func encodeNumbers[T ~int64](numbers []T) []byte {
-	b := make([]byte, 0, len(numbers)*numberBytes)
+	return appendNumbers(make([]byte, 0, len(numbers)*numberBytes), numbers)
+}
+
+func appendNumbers[T ~int64](b []byte, numbers []T) []byte {
 	for _, n := range numbers {
 		b = binary.BigEndian.AppendUint64(b, uint64(n))
 	}

@@ -201,6 +201,8 @@ func (recordedMember) Digests(context.Context) (DigestReply, error) {
 
 func (recordedMember) ClusterID() base.ClusterID { return recordedCluster }
 
+func (recordedMember) Context() context.Context { return context.Background() }
+
 func (recordedMember) Members() []membership.Member {
 	return []membership.Member{
 		{

@@ -24,7 +24,8 @@
 // # Goroutines
 //
 // Package server starts Run and ClearInherited. Run is idle while this member does not lead. It starts
-// one goroutine for each revocation, at most revokesAtOnce. Each batch of forwarded renewals has a
-// goroutine that ends when no caller waits for it any more (forward.go). All end with the member.
+// one goroutine for each revocation, at most revokesAtOnce. A batch of forwarded renewals that has to
+// wait for another batch has a goroutine, which ends when no caller waits for it any more (forward.go).
+// All end with the member.
 // Each call ends with its context, after the request timeout, or with the member.
 package leasesvc

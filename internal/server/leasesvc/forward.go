@@ -79,6 +79,10 @@ func (m *Manager) forward(ctx context.Context, url string, ids []base.LeaseID) (
 
 // forwardInBatch adds ids to the next batch for url and waits for their results.
 func (m *Manager) forwardInBatch(ctx context.Context, url string, ids []base.LeaseID) ([]int64, error) {
+	if b := m.loneBatch(url, ids); b != nil {
+		m.sendBatch(ctx, url, b, nil)
+		return b.ttls, b.err
+	}
 	b, offset := m.joinBatch(url, ids)
 	if b == nil {
 		return nil, errs.ErrStopped
@@ -93,6 +97,20 @@ func (m *Manager) forwardInBatch(ctx context.Context, url string, ids []base.Lea
 		m.leaveBatch(b)
 		return nil, lifecycle.WaitError(ctx)
 	}
+}
+
+// loneBatch returns a batch of ids alone, or nil if another batch for url is under way. Nobody can join the
+// batch, so the caller sends it on its own goroutine and with its own context.
+func (m *Manager) loneBatch(url string, ids []base.LeaseID) *batch {
+	f := &m.forwarding
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.newest[url] != nil {
+		return nil
+	}
+	b := &batch{cancel: func() {}, done: make(chan struct{}), ids: ids, closed: true}
+	f.newest[url] = b
+	return b
 }
 
 // joinBatch adds ids to a batch that is not sent yet, and returns it with the position of the first
