@@ -8,22 +8,23 @@ import (
 
 	"keelson/bench/internal/big"
 	"keelson/bench/internal/catchup"
-	"keelson/bench/internal/cluster"
 	"keelson/bench/internal/compare"
 	"keelson/bench/internal/failover"
 	"keelson/bench/internal/fairness"
+	"keelson/bench/internal/floor"
 	"keelson/bench/internal/memory"
 	"keelson/bench/internal/million"
 	"keelson/bench/internal/restore"
 	"keelson/bench/internal/snapshot"
+	"keelson/bench/internal/standard"
 )
 
 var benchmarks = []struct {
 	name, summary string
 	main          func()
 }{
-	{"compare", "every kind of load, on Keelson and on etcd", compare.Main},
-	{"cluster", "throughput, latency, CPU and memory of three members", cluster.Main},
+	{"standard", "Keelson and etcd with three members and mutual TLS; about eight minutes", standard.Main},
+	{"compare", "Keelson and etcd with large stores, lists and many watchers; about an hour", compare.Main},
 	{"million", "startup time, memory and list cost with a million keys", million.Main},
 	{"big", "ten million keys and 20 GB of values; needs 30 GB of disk space", big.Main},
 	{"fairness", "the latency of a modest client next to a greedy one", fairness.Main},
@@ -35,6 +36,7 @@ var benchmarks = []struct {
 }
 
 func main() {
+	floor.ServeIfMember()
 	for _, b := range benchmarks {
 		if len(os.Args) > 1 && os.Args[1] == b.name {
 			os.Args = append([]string{"bench " + b.name}, os.Args[2:]...)

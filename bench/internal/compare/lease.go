@@ -2,6 +2,7 @@ package compare
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -148,4 +149,17 @@ func once(d time.Duration) *load.Histogram {
 	h := &load.Histogram{}
 	h.Add(d)
 	return h
+}
+
+// checkRenewed checks that the TTL of a LeaseKeepAliveResponse (field 3) is not 0.
+func checkRenewed(_, _ int, b []byte) error {
+	alive := false
+	err := fields(b, func(field int, v uint64, _ []byte) error {
+		alive = alive || field == 3 && v > 0
+		return nil
+	})
+	if err == nil && !alive {
+		err = errors.New("the lease is gone")
+	}
+	return err
 }

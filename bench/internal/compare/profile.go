@@ -3,13 +3,9 @@ package compare
 import (
 	"context"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
-
-	"keelson/bench/internal/proc"
 )
 
 // profile runs one more turn of each system and saves a CPU profile of the leader.
@@ -27,9 +23,12 @@ func (o *options) profile(ctx context.Context, w work, name string, systems []*s
 		}
 		file := filepath.Join(o.profiles, strings.ReplaceAll(name, "/", "-")+"."+s.name+".pprof")
 		done := make(chan error, 1)
-		seconds := max(1, int((o.warmUp() + o.duration).Seconds()))
 		go func() {
-			done <- fetch(ctx, s.cluster.Members[leader], fmt.Sprintf("/debug/pprof/profile?seconds=%d", seconds), file)
+			profile, err := s.cluster.Members[leader].CPUProfile(ctx, o.warmUp()+o.duration)
+			if err == nil {
+				err = os.WriteFile(file, profile, 0o644)
+			}
+			done <- err
 		}()
 		s.profiled = true
 		_, err = w.run(ctx, s)
@@ -43,25 +42,4 @@ func (o *options) profile(ctx context.Context, w work, name string, systems []*s
 		}
 	}
 	return nil
-}
-
-func fetch(ctx context.Context, m *proc.Member, path, file string) error {
-	url := m.ClientURL + path
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return err
-	}
-	res, err := m.HTTP().Do(req)
-	if err != nil {
-		return err
-	}
-	defer res.Body.Close()
-	b, err := io.ReadAll(res.Body)
-	if err != nil {
-		return err
-	}
-	if res.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s", res.Status, b)
-	}
-	return os.WriteFile(file, b, 0o644)
 }

@@ -41,8 +41,7 @@ func (s *system) fresh(ctx context.Context, st stage) error {
 	s.stage = st
 	s.made++
 	s.data = filepath.Join(s.dir, fmt.Sprintf("%s-%d", s.name, s.made))
-	newCluster := pick(st.tls, proc.NewTLSCluster, proc.NewCluster)
-	c, err := newCluster(s.bin, s.data, max(st.members, s.o.members), s.settings)
+	c, err := proc.NewCluster(s.bin, s.data, max(st.members, s.o.members), s.settings)
 	if err != nil {
 		return err
 	}

@@ -69,7 +69,6 @@ type goal struct {
 type stage struct {
 	name    string
 	members int
-	tls     bool // mutual TLS on all ports
 	fill    func(ctx context.Context, s *system) error
 	works   []work
 }
@@ -78,9 +77,9 @@ type stage struct {
 func stages(o *options) []stage {
 	all := []stage{kubernetesStage(o)}
 	all = append(all, keyStages(o)...)
-	all = append(all, listStage(o), watchStage(o), leaseStage(o), jsonStage(o), deleteStage(o), upkeepStage(o))
+	all = append(all, listStage(o), watchStage(o), leaseStage(o), deleteStage(o), upkeepStage(o))
 	all = append(all, bigStages(o)...)
-	return append(all, threeStage(o), tlsStage(o))
+	return append(all, threeStage(o))
 }
 
 // counts returns the numbers of clients to use for loads that run at several concurrency levels.

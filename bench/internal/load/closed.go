@@ -62,7 +62,7 @@ func Closed(
 					own.Took[kind] = append(own.Took[kind], took)
 				}
 				if err != nil {
-					wait(ctx, 10*time.Millisecond) // do not repeat rejected requests in a busy loop
+					Sleep(ctx, 10*time.Millisecond) // do not repeat rejected requests in a busy loop
 				}
 			}
 			mu.Lock()
@@ -70,14 +70,14 @@ func Closed(
 			total.add(own)
 		})
 	}
-	err := wait(ctx, warmUp)
+	err := Sleep(ctx, warmUp)
 	if err == nil {
 		err = edge()
 	}
 	begin := time.Now()
 	phase.Store(measured)
 	if err == nil {
-		err = wait(ctx, length)
+		err = Sleep(ctx, length)
 	}
 	phase.Store(after)
 	total.Elapsed = time.Since(begin)
@@ -98,8 +98,8 @@ func (r *Result) add(o *Result) {
 	}
 }
 
-// wait sleeps for the duration d. If ctx is done first, it returns the context's error.
-func wait(ctx context.Context, d time.Duration) error {
+// Sleep waits for the duration d. If ctx is done first, it returns the context's error.
+func Sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

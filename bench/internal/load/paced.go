@@ -42,7 +42,7 @@ func StartPaced(ctx context.Context, interval, limit time.Duration, request func
 
 func (p *Paced) pace(ctx, pacing context.Context, interval, limit time.Duration, request func(context.Context) error) {
 	slots := make(chan struct{}, outstanding)
-	for due := time.Now(); wait(pacing, time.Until(due)) == nil; due = due.Add(interval) {
+	for due := time.Now(); Sleep(pacing, time.Until(due)) == nil; due = due.Add(interval) {
 		select {
 		case slots <- struct{}{}:
 		case <-pacing.Done():

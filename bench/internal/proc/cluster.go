@@ -237,5 +237,5 @@ func (c *Cluster) Others(place int) []int {
 // Dial connects a client to the given URLs. The client does not log, because the benchmarks stop
 // members on purpose.
 func Dial(urls ...string) (*clientv3.Client, error) {
-	return dial(nil, urls...)
+	return clientv3.New(clientConfig(urls...))
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -22,7 +23,9 @@ type Member struct {
 	Dir       string // configuration, log and data
 	ClientURL string
 	PeerURL   string
-	Modest    bool // run with the lowest priority
+	Modest    bool      // run with the lowest priority
+	Args      []string  // arguments that precede --config-file
+	Disk      *SlowDisk // delays the member's syncs, unless it is nil
 
 	bin      string
 	tls      *tls.Config // for clients; nil without TLS
@@ -103,14 +106,14 @@ func (m *Member) Launch() error {
 	if err != nil {
 		return err
 	}
-	args := []string{m.bin, "--config-file", m.configFile()}
+	args := slices.Concat([]string{m.bin}, m.Args, []string{"--config-file", m.configFile()})
 	if m.Modest {
 		args = append([]string{"nice", "-n", "19"}, args...)
 	}
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = f, f
 	cmd.SysProcAttr = endWithUs()
-	if err := cmd.Start(); err != nil {
+	if err := m.Disk.start(cmd); err != nil {
 		f.Close()
 		return err
 	}

@@ -3,6 +3,7 @@ package proc
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -48,6 +49,30 @@ func (m *Member) Sample() (Sample, error) {
 	return s, err
 }
 
+// Switches returns the number of context switches of the member's threads, both voluntary and forced. Threads that
+// have exited are not counted, which matters little because Go keeps its threads.
+func (m *Member) Switches() (int64, error) {
+	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", m.Pid()))
+	if err != nil {
+		return 0, err
+	}
+	var sum int64
+	for _, file := range files {
+		b, err := os.ReadFile(file)
+		if err != nil {
+			continue // the thread has just exited
+		}
+		for _, name := range []string{"voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"} {
+			n, err := countOf(string(b), name)
+			if err != nil {
+				return 0, err
+			}
+			sum += n
+		}
+	}
+	return sum, nil
+}
+
 // countOf finds the line "name: N" or "name: N kB" and returns the value, in bytes for kB.
 func countOf(text, name string) (int64, error) {
 	for line := range strings.Lines(text) {
@@ -91,4 +116,7 @@ func LoadAverage() string {
 }
 
 // Addr returns the host and port of the client URL.
-func (m *Member) Addr() string { return strings.TrimPrefix(m.ClientURL, "http://") }
+func (m *Member) Addr() string {
+	_, addr, _ := strings.Cut(m.ClientURL, "://")
+	return addr
+}

@@ -19,6 +19,9 @@ import (
 	"go.uber.org/zap"
 )
 
+// CommonName is the name in the certificate of a cluster with TLS.
+const CommonName = "bench"
+
 // NewTLSCluster is like NewCluster, but the client and peer ports require mutual TLS. Use Member.Dial
 // and Member.HTTP to connect.
 func NewTLSCluster(bin, dir string, n int, more Settings) (*Cluster, error) {
@@ -48,7 +51,7 @@ func writeCertificate(certFile, keyFile string) error {
 		return err
 	}
 	template := &x509.Certificate{
-		Subject:               pkix.Name{CommonName: "bench"},
+		Subject:               pkix.Name{CommonName: CommonName},
 		NotBefore:             time.Now().Add(-time.Hour),
 		NotAfter:              time.Now().Add(7 * 24 * time.Hour),
 		IPAddresses:           []net.IP{net.IPv4(127, 0, 0, 1)},
@@ -72,11 +75,23 @@ func writeCertificate(certFile, keyFile string) error {
 }
 
 // Dial connects a new client to the member, with TLS if the member requires it.
-func (m *Member) Dial() (*clientv3.Client, error) { return dial(m.tls, m.ClientURL) }
+func (m *Member) Dial() (*clientv3.Client, error) { return m.DialAs("", "") }
 
-func dial(config *tls.Config, urls ...string) (*clientv3.Client, error) {
-	return clientv3.New(clientv3.Config{Endpoints: urls, TLS: config, DialTimeout: 5 * time.Second, Logger: zap.NewNop()})
+// DialAs is like Dial, but the client logs in with a password, unless the user name is empty.
+func (m *Member) DialAs(user, password string) (*clientv3.Client, error) {
+	config := clientConfig(m.ClientURL)
+	config.TLS = m.TLS()
+	config.Username = user
+	config.Password = password
+	return clientv3.New(config)
 }
+
+func clientConfig(urls ...string) clientv3.Config {
+	return clientv3.Config{Endpoints: urls, DialTimeout: 30 * time.Second, Logger: zap.NewNop()}
+}
+
+// TLS returns a copy of the TLS configuration for the member's clients, or nil if it does not use TLS.
+func (m *Member) TLS() *tls.Config { return m.tls.Clone() }
 
 // HTTP returns a client for the member's pages, with TLS if the member requires it.
 func (m *Member) HTTP() *http.Client {
