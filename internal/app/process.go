@@ -165,6 +165,7 @@ func run(
 	setLibraryLogs(cfg.Log, lg, logs.Text)
 	cfg = useDefaultHost(cfg, lg)
 	cfg = useMemoryLimit(cfg, sys, lg)
+	sys.Clock = clock.Align(sys.Clock, cfg.Raft.Heartbeat())
 	if exit, err := checkDataDir(sys.FS, cfg.DataDir, lg); err != nil {
 		return exit, err
 	}
@@ -345,6 +346,7 @@ func Embed(ctx context.Context, cfg config.Config, notes []config.Note, lg *zap.
 	}
 	cfg = useDefaultHost(cfg, lg)
 	cfg = useMemoryLimit(cfg, sys, lg)
+	sys.Clock = clock.Align(sys.Clock, cfg.Raft.Heartbeat())
 	logStart(&cfg, outside(sys, lg, metrics))
 	n, err := StartNode(ctx, &cfg, outside(sys, lg, metrics))
 	if err != nil {
