@@ -25,6 +25,7 @@ const (
 	sampleInterval = 30 * time.Second // between reports for a healthy peer
 	alertInterval  = 5 * time.Second  // between reports for an unhealthy peer, and before the first report
 	driftLimit     = time.Second
+	probeMargin    = time.Second / 2 // allows for a tick that comes late
 )
 
 // prober measures the round-trip time to a peer and the clock drift. It only reports these values and does
@@ -39,6 +40,7 @@ type prober struct {
 	drift  time.Duration // clock drift measured by the last successful probe
 	health error         // result of the last probe; nil means healthy
 	tried  int           // number of failed probes; selects the URL to try
+	passed int           // number of probes that were left out since the last probe
 }
 
 var errNotProbed = errors.New("not probed yet")
@@ -58,16 +60,30 @@ func (b *prober) run() {
 	defer ticker.Stop()
 	sample := clk.NewTimer(alertInterval)
 	defer sample.Stop()
+	reportAt := clk.Now().Add(alertInterval)
 	for {
 		select {
 		case <-b.p.ctx.Done():
 			return
 		case <-ticker.C():
+			if !b.isNeeded(reportAt.Sub(clk.Now())) {
+				b.passed++
+				continue
+			}
 			b.p.t.cfg.Guard.Run("peer probe", b.probe)
 		case <-sample.C():
-			sample.Reset(b.sample())
+			next := b.sample()
+			reportAt = clk.Now().Add(next)
+			sample.Reset(next)
 		}
 	}
+}
+
+// isNeeded reports whether to probe now, given the time until the next report. A probe with a new connection costs
+// both members a TLS handshake, and only the report uses its result. While the peer is healthy, such a probe is
+// therefore left out if another one will follow before the report.
+func (b *prober) isNeeded(untilReport time.Duration) bool {
+	return b.name == probePipeline || b.health != nil || untilReport <= probeInterval+probeMargin
 }
 
 // probe makes one probe.
@@ -80,7 +96,8 @@ func (b *prober) probe() {
 	if b.name == probePipeline {
 		b.p.setUnread(unread)
 	}
-	b.health = err
+	intervals := b.passed + 1
+	b.health, b.passed = err, 0
 	if err != nil {
 		b.tried++
 		if b.name == probePipeline {
@@ -99,7 +116,9 @@ func (b *prober) probe() {
 	if b.rtt == 0 {
 		b.rtt = took
 	}
-	b.rtt = b.rtt*7/8 + took/8
+	for range intervals { // so that old probes lose their weight equally fast for both probers
+		b.rtt = b.rtt*7/8 + took/8
+	}
 	b.drift = now.Sub(remote) - took/2
 }
 
