@@ -6,7 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"runtime/debug"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/base"
+	"keelson/internal/base/memlimit"
 	"keelson/internal/config"
 	"keelson/internal/frontend/console/hosted"
 	"keelson/internal/frontend/grpcserver"
@@ -73,15 +74,20 @@ func startLogged(ctx context.Context, cfg *config.Config, out Outside) (*Node, e
 			return nil, err
 		}
 	}
+	if !servesProfiles(cfg) {
+		runtime.MemProfileRate = 0 // Nobody can read the heap profile, and its table takes more than 1 MiB.
+	}
 	n, err := StartNode(ctx, cfg, out)
 	if err != nil {
 		withoutStack(out.Logger).Error("bootstrap failed", zap.Error(err))
 		return nil, err
 	}
-	// Rebuilding the index temporarily takes twice the memory of the index. Return the excess to the operating system.
-	n.ended.Go(debug.FreeOSMemory)
+	n.ended.Go(func() { memlimit.ReleaseWhenQuiet(n.closing, out.Clock, n.member.replica.Cache.Shrink) })
 	return n, nil
 }
+
+// servesProfiles reports whether the member serves /debug/pprof/.
+func servesProfiles(cfg *config.Config) bool { return cfg.HTTP.Pprof || cfg.Log.Debug() }
 
 // bound is a listener and its URL. If two URLs share the address, the url field holds the first URL.
 type bound struct {
@@ -305,7 +311,7 @@ func (n *Node) pages() httpserver.Config {
 		Vars:            n.vars,
 		Storage:         s.Health,
 		Closed:          &n.member.Closed,
-		Pprof:           n.cfg.HTTP.Pprof || n.cfg.Log.Debug(),
+		Pprof:           servesProfiles(n.cfg),
 		Traces:          n.cfg.Log.Debug(),
 		Guard:           n.out.Metrics.Guard,
 		HostWhitelist:   n.cfg.HTTP.HostWhitelist,

@@ -12,8 +12,8 @@ const maxStep = 100 * time.Millisecond
 // an idle process, waking up costs far more than the work that most ticks start.
 //
 // Each tick is postponed to the next point of a grid. The grid's step is the longest time that divides both 100 ms and
-// the given interval, which should be that of the most frequent ticker. Ticks are never early and keep their average
-// rate. If a ticker's interval is a multiple of the step, only its first tick is affected. Timers, and tickers that
+// the given interval, which should be the most frequent ticker's. Ticks are never early and keep their average rate.
+// If a ticker's interval is a multiple of the step, only its first tick is affected. Timers, and tickers that
 // are faster than the grid, are not affected at all.
 //
 // The grid starts when Align is called. It must not follow the time of day, because members whose raft ticks

@@ -19,6 +19,8 @@ import (
 
 // Replica runs raft for this member. All methods may be called from any goroutine.
 type Replica struct {
+	Cache Cache // set by New
+
 	// Set once.
 	cfg      Config
 	log      *zap.Logger
@@ -145,6 +147,7 @@ func New(cfg Config) (_ *Replica, err error) {
 			return nil, fmt.Errorf("bootstrap raft: %w", err)
 		}
 	}
+	r.Cache = st
 	r.conf, r.lastApplied = st.confState, st.applied
 	r.quick, _ = cfg.Machine.(QuickMachine)
 	r.spaceReporter, _ = cfg.Machine.(SpaceReporter)

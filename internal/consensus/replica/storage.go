@@ -122,6 +122,25 @@ func (s *storage) trimLocked() {
 	s.cached = append(make([]*pb.Entry, 0, max(1024, len(s.cached)-drop)), s.cached[drop:]...)
 }
 
+// Cache holds the newest entries of the log in memory. It may be used from any goroutine.
+type Cache interface {
+	// Shrink frees the entries that have been applied. They are cached only for followers that lag, and can be read
+	// from disk instead, so call it when there have been few writes for a while.
+	Shrink()
+}
+
+// Shrink implements Cache. It keeps the last entry, whose term raft often needs.
+func (s *storage) Shrink() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	drop := 0
+	for drop < len(s.cached)-1 && base.Index(s.cached[drop].GetIndex()) <= s.applied.index {
+		s.bytes -= len(s.cached[drop].Data)
+		drop++
+	}
+	s.cached = slices.Clone(s.cached[drop:])
+}
+
 // Compact makes the given index the first index of the log. The log on disk may then delete earlier entries.
 func (s *storage) Compact(first base.Index) error {
 	s.mu.Lock()

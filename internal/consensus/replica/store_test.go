@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
 )
 
 // TestHardStateIsSynced checks that a change of the term or the vote is durable when the log writer returns,
@@ -85,5 +87,36 @@ func TestCacheKeepsFewAppliedEntries(t *testing.T) {
 	add()
 	if kept := 2*maxAppliedEntries + 1 - s.cached[0].GetIndex(); kept != maxAppliedEntries/2 {
 		t.Errorf("%d applied entries are cached, want %d", kept, maxAppliedEntries/2)
+	}
+}
+
+// TestShrinkCache checks that only applied entries leave the cache, and that they can still be read.
+func TestShrinkCache(t *testing.T) {
+	log := &memLog{}
+	s := newStorage(&Config{Log: log, CacheBytes: 1 << 20})
+	s.Shrink()
+	var ents []*pb.Entry
+	for i := range uint64(10) {
+		ents = append(ents, &pb.Entry{Index: new(i + 1), Term: new(uint64(1)), Data: make([]byte, 100)})
+	}
+	must(t, log.Append(nil, ents, true))
+	s.Append(ents)
+	for _, c := range []struct {
+		applied base.Index
+		want    int
+	}{{0, 10}, {6, 4}, {10, 1}} {
+		s.setApplied(applied{index: c.applied, term: 1})
+		s.Shrink()
+		if len(s.cached) != c.want || s.bytes != 100*c.want {
+			t.Errorf("with %d applied, the cache has %d entries of %d bytes, want %d entries of 100 bytes each",
+				c.applied, len(s.cached), s.bytes, c.want)
+		}
+		for next := uint64(1); next <= 10; {
+			got, err := s.Entries(next, 11, 1<<20)
+			if err != nil || len(got) == 0 || got[0].GetIndex() != next {
+				t.Fatalf("with %d applied, Entries(%d) = %v, %v, want entries from there", c.applied, next, got, err)
+			}
+			next += uint64(len(got))
+		}
 	}
 }
