@@ -27,6 +27,12 @@ import (
 type peers struct {
 	*rafthttp.Transport
 	*peerapi.Client
+	periodic *peerapi.Client // see rafthttp.Transport.PeriodicRoundTripper
+}
+
+// Digests implements hashcheck.Peers.
+func (p peers) Digests(ctx context.Context, url string, cluster base.ClusterID) (peerapi.DigestReply, error) {
+	return p.periodic.Digests(ctx, url, cluster)
 }
 
 // connected reports whether raft messages can be exchanged with a member.
@@ -87,7 +93,11 @@ func (m *Member) newPeers() peers {
 		TLS:          m.out.toPeers(),
 		TLSLoads:     m.out.peerTLSLoads(),
 	})
-	return peers{t, &peerapi.Client{HTTP: m.calls.Transport(t.RoundTripper(), m.r.memberID)}}
+	return peers{
+		Transport: t,
+		Client:    &peerapi.Client{HTTP: m.calls.Transport(t.RoundTripper(), m.r.memberID)},
+		periodic:  &peerapi.Client{HTTP: m.calls.Transport(t.PeriodicRoundTripper(), m.r.memberID)},
+	}
 }
 
 // newCalls returns the record of this member's requests to Keelson's own peer endpoints.

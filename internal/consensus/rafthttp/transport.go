@@ -23,7 +23,7 @@ type Transport struct {
 	logger              *zap.Logger
 	release, minRelease release
 	streams             *renewingTripper // for streams, and probes of new connections
-	pipelines           *renewingTripper // for single raft messages and probes
+	pipelines           *renewingTripper // for single raft messages, probes and periodic requests
 	requests            *renewingTripper // for package peerapi
 	snapshots           *renewingTripper // for snapshots
 	reading             allowance        // bytes being read from streams, which this member has opened
@@ -158,6 +158,10 @@ func (t *Transport) SnapshotFormat(id base.MemberID) string {
 // RoundTripper returns an HTTP client for other requests to members. Requests need their own
 // deadline.
 func (t *Transport) RoundTripper() http.RoundTripper { return identified{t, t.requests} }
+
+// PeriodicRoundTripper is like RoundTripper, for small requests that are repeated at intervals that are too long for
+// a connection to stay open. It shares the connections that the probes keep open, which saves a TLS handshake.
+func (t *Transport) PeriodicRoundTripper() http.RoundTripper { return identified{t, t.pipelines} }
 
 // CloseIdle closes the idle connections of RoundTripper.
 func (t *Transport) CloseIdle() { t.requests.closeIdle() }
