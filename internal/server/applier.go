@@ -102,7 +102,7 @@ func (a *Applier) applyBatch(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.Con
 	s.applied.Store(index)
 	s.Space.BatchApplied(start)
 	if len(batch.Events) > 0 {
-		s.cfg.Hub.Publish(batch)
+		s.cfg.Hub.Deliver(batch)
 	}
 	if compacted != mvcc.NeverCompacted {
 		s.cfg.Hub.Compacted(compacted)

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"runtime/pprof"
+	"slices"
 	"sync"
 
 	"keelson/internal/base/wire"
@@ -50,8 +51,9 @@ func (p *watchPump) enter() *watch.ReadyList {
 	defer p.mu.Unlock()
 	p.streams++
 	if p.list == nil {
-		p.list = watch.NewReadyList()
-		run := &pumpRun{watchPump: p, list: p.list}
+		run := &pumpRun{watchPump: p}
+		run.list = watch.NewServingList(run.borrowedRound)
+		p.list = run.list
 		go pprof.Do(context.Background(), pprof.Labels("goroutine", "watch-pump"), func(context.Context) { run.loop() })
 	}
 	return p.list
@@ -68,7 +70,7 @@ func (p *watchPump) leave() {
 	}
 }
 
-// pumpRun is the state of a pump's goroutine.
+// pumpRun is the state of a pump's goroutine, or of the goroutine that runs a borrowed round.
 type pumpRun struct {
 	*watchPump
 	list      *watch.ReadyList
@@ -94,6 +96,20 @@ func (p *pumpRun) loop() {
 		p.round(ready)
 	}
 }
+
+// borrowedRound is a round on the goroutine of the matcher or the applier, while the pump's goroutine is idle.
+// Streams with waiting requests are left to the pump, because serving those requests may take long.
+func (p *pumpRun) borrowedRound(ready []*watch.Stream) {
+	if !slices.ContainsFunc(ready, hasBacklog) {
+		p.round(ready)
+		return
+	}
+	for _, s := range ready {
+		p.list.Return(s)
+	}
+}
+
+func hasBacklog(s *watch.Stream) bool { return s.Owner().(*watchCall).waiting.Load() }
 
 func (p *pumpRun) round(ready []*watch.Stream) {
 	started := p.observer.WatchSending()

@@ -3,7 +3,8 @@
 //
 // # Use
 //
-// The applier passes each batch of changes to Hub.Publish. A Stream is the server side of one gRPC
+// The applier passes each batch of changes to Hub.Deliver, which is Publish with a shortcut for lone
+// writes (direct.go). A Stream is the server side of one gRPC
 // Watch stream. Its Create, Cancel and Progress methods handle the client's requests and queue control
 // responses, which are responses without events. Responses are taken from the queue in the order in
 // which they must be sent. Next waits for one response and needs a goroutine per stream. With a

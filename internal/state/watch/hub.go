@@ -143,7 +143,7 @@ type Hub struct {
 	// Guarded by mu.
 	closed        bool
 	limits        queueLimits
-	matched       int64 // all events up to here are queued for synced watchers; only the matcher advances it
+	matched       int64 // all events up to here are queued for synced watchers; only matching advances it
 	compacted     int64 // newest known compaction; -1 if none
 	streams       map[*Stream]struct{}
 	retrying      []*Stream // see RetryLater
@@ -158,7 +158,8 @@ type Hub struct {
 	staged        []*ReadyList // lists to notify when the lock is released
 
 	ticksChanged chan struct{} // wakes the timekeeper; holds one token
-	round        round         // owned by the matcher
+	round        round         // guarded by mu
+	indirect     int           // batches that Deliver still leaves to the matcher; owned by its caller
 }
 
 // NewHub creates a hub that starts at the present revision of cfg.Source. Streams may be opened

@@ -27,6 +27,7 @@ type inbox struct {
 		charged   int   // the part of bytes that the pool counts
 		compacted int64 // newest compaction not yet taken; 0 if none
 		skipped   int64 // newest revision skipped because there were no watchers
+		waiting   bool  // the matcher is waiting in take
 		closed    bool
 	}
 }
@@ -34,6 +35,14 @@ type inbox struct {
 type sizedBatch struct {
 	base.Batch
 	bytes int
+}
+
+// batchBytes returns how much memory the events of b use.
+func batchBytes(b base.Batch) (size int) {
+	for i := range b.Events {
+		size += eventOverheadBytes + len(b.Events[i].Key) + len(b.Events[i].KV)
+	}
+	return size
 }
 
 // inboxKeepSlots is the largest buffer that the empty queue keeps.
@@ -58,10 +67,7 @@ func (q *inbox) put(b base.Batch, limitBytes int) {
 		q.published.Store(max(q.published.Load(), b.Revision))
 		return
 	}
-	size := 0
-	for i := range b.Events {
-		size += eventOverheadBytes + len(b.Events[i].Key) + len(b.Events[i].KV)
-	}
+	size := batchBytes(b)
 	q.mu.batches.push(sizedBatch{b, size})
 	q.mu.bytes += size
 	for q.mu.bytes > limitBytes && q.mu.batches.len() > 1 {
@@ -98,9 +104,11 @@ func (q *inbox) putCompacted(rev int64) {
 func (q *inbox) take() (b base.Batch, compacted int64, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for q.mu.batches.len() == 0 && q.mu.compacted == 0 && !q.mu.closed {
+	q.mu.waiting = true
+	for q.isEmptyLocked() {
 		q.mu.filled.Wait()
 	}
+	q.mu.waiting = false
 	if q.mu.closed {
 		return base.Batch{}, 0, false
 	}
@@ -113,6 +121,23 @@ func (q *inbox) take() (b base.Batch, compacted int64, ok bool) {
 		q.chargeLocked(min(q.mu.bytes, q.mu.charged))
 	}
 	return b, compacted, true
+}
+
+// isEmptyLocked reports whether take has nothing to return.
+func (q *inbox) isEmptyLocked() bool {
+	return q.mu.batches.len() == 0 && q.mu.compacted == 0 && !q.mu.closed
+}
+
+// bypass reports whether the matcher has finished all earlier batches. If so, it records rev as published, and
+// the caller must match that batch itself.
+func (q *inbox) bypass(rev int64) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.mu.waiting || !q.isEmptyLocked() {
+		return false
+	}
+	q.published.Store(max(q.published.Load(), rev))
+	return true
 }
 
 func (q *inbox) close() {

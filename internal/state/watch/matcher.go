@@ -17,21 +17,30 @@ func (h *Hub) match() {
 }
 
 func (h *Hub) matchBatch(b base.Batch) {
-	events := b.Events
-	for len(events) > 0 {
-		h.mu.Lock()
+	h.mu.Lock()
+	h.matchUnlocking(b)
+}
+
+// matchUnlocking matches a batch and releases h.mu, which the caller has acquired. It also releases the lock
+// between rounds.
+func (h *Hub) matchUnlocking(b base.Batch) {
+	for events := b.Events; len(events) > 0; {
 		events = h.matchSomeLocked(events)
 		h.queueRequestedProgressLocked()
-		h.notifyReadyLocked()
-		h.mu.Unlock()
+		if len(events) > 0 {
+			h.unlock()
+			h.mu.Lock()
+		}
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
 	if b.Revision > h.matched {
 		h.jumpLocked(b.Revision)
 		h.queueRequestedProgressLocked()
-		h.notifyReadyLocked()
 	}
+	if h.inbox.queuedBytes() > 0 {
+		h.unlock() // the lists' goroutines send while the next batch is matched
+		return
+	}
+	h.unlockAndServe()
 }
 
 // matchSomeLocked runs one round and returns the remaining events.

@@ -70,7 +70,9 @@ func runModel(t *testing.T, seed uint64) {
 	var clients, writer sync.WaitGroup
 	stop := make(chan struct{})
 	var streams []*modelStream
-	list := NewReadyList()
+	serverRand := rand.New(rand.NewPCG(seed, 2))
+	var list *ReadyList
+	list = NewServingList(func(ready []*Stream) { m.serveReady(list, ready, serverRand) })
 	for i := range 2 + rng.IntN(6) {
 		s := &modelStream{model: m, watchers: map[int64]*modelWatcher{}, slow: rng.IntN(3) == 0}
 		if rng.IntN(2) == 0 {
@@ -85,7 +87,6 @@ func runModel(t *testing.T, seed uint64) {
 		writer.Go(func() { s.request(reqRand, stop) })
 	}
 	var server sync.WaitGroup
-	serverRand := rand.New(rand.NewPCG(seed, 2))
 	server.Go(func() { m.serve(list, serverRand) })
 	m.write(rng, clk, 400+rng.IntN(800))
 	close(stop)
@@ -130,7 +131,7 @@ func runModel(t *testing.T, seed uint64) {
 
 func (m *model) publish(changes ...change) int64 {
 	b := m.store.apply(changes...)
-	m.hub.Publish(b)
+	m.hub.Deliver(b)
 	return b.Revision
 }
 
@@ -165,7 +166,7 @@ func (m *model) write(rng *rand.Rand, clk *fakeclock.Clock, n int) {
 		if rng.IntN(60) == 0 {
 			batch.Events = nil // only the revision, as after a snapshot
 		}
-		m.hub.Publish(batch)
+		m.hub.Deliver(batch)
 		m.checkBounds()
 		switch {
 		case rng.IntN(25) == 0:
@@ -333,34 +334,34 @@ func (s *modelStream) receive() {
 
 // serve acts as the shared sender for the streams that the ready list l returns.
 func (m *model) serve(l *ReadyList, rng *rand.Rand) {
+	for ready, ok := l.Wait(nil); ok; ready, ok = l.Wait(ready) {
+		m.serveReady(l, ready, rng)
+	}
+}
+
+// serveReady takes some responses from each stream. The hub may call it too.
+func (m *model) serveReady(l *ReadyList, ready []*Stream, rng *rand.Rand) {
 	dst := make([]Response, 8)
-	var ready []*Stream
-	for {
-		var ok bool
-		if ready, ok = l.Wait(ready); !ok {
-			return
+	for _, stream := range ready {
+		s := stream.Owner().(*modelStream)
+		n, more, _ := stream.Take(dst[:1+rng.IntN(len(dst))], 1<<rng.IntN(12))
+		s.mu.Lock()
+		final := s.finalRev
+		s.mu.Unlock()
+		for _, r := range dst[:n] {
+			if s.take(r, final) {
+				s.mu.Lock()
+				s.complete = true
+				s.mu.Unlock()
+			}
 		}
-		for _, stream := range ready {
-			s := stream.Owner().(*modelStream)
-			n, more, _ := stream.Take(dst[:1+rng.IntN(len(dst))], 1<<rng.IntN(12))
-			s.mu.Lock()
-			final := s.finalRev
-			s.mu.Unlock()
-			for _, r := range dst[:n] {
-				if s.take(r, final) {
-					s.mu.Lock()
-					s.complete = true
-					s.mu.Unlock()
-				}
+		if s.slow && final == 0 {
+			for range 300 {
+				runtime.Gosched()
 			}
-			if s.slow && final == 0 {
-				for range 300 {
-					runtime.Gosched()
-				}
-			}
-			if more {
-				l.Return(stream)
-			}
+		}
+		if more {
+			l.Return(stream)
 		}
 	}
 }

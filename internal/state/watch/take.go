@@ -148,6 +148,11 @@ type ReadyList struct {
 	filled  sync.Cond // signaled when the streams or closed field changes
 	streams []*Stream // no longer than the number of open streams
 	closed  bool
+	waiting bool // the list's goroutine is in Wait
+	lent    bool // another goroutine is calling serve, so Wait must not return
+
+	serve   func([]*Stream) // see NewServingList; may be nil
+	serving []*Stream       // the argument of serve; owned by the goroutine that borrowed the list
 
 	staged []*Stream // guarded by Hub.mu; moved to the streams field when Hub.mu is released
 }
@@ -165,9 +170,11 @@ func (l *ReadyList) Wait(spare []*Stream) ([]*Stream, bool) {
 	clear(spare)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for len(l.streams) == 0 && !l.closed {
+	l.waiting = true
+	for (len(l.streams) == 0 || l.lent) && !l.closed {
 		l.filled.Wait()
 	}
+	l.waiting = false
 	if l.closed {
 		return nil, false
 	}
