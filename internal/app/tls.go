@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/base/clock"
+	"keelson/internal/base/socket"
 	"keelson/internal/config"
 	"keelson/internal/config/tlsconf"
 	"keelson/internal/frontend/httpserver"
@@ -192,6 +193,6 @@ func (n *Node) listen(ctx context.Context, to []bound, b bound, o httpserver.Lis
 	if err != nil {
 		return to, err // the error has the address, as in etcd
 	}
-	b.Listener = l
+	b.Listener = socket.WrapListener(l)
 	return append(to, b), nil
 }

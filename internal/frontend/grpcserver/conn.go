@@ -13,6 +13,7 @@ import (
 
 	"keelson/internal/base/lockorder"
 	"keelson/internal/base/memory"
+	"keelson/internal/base/socket"
 )
 
 // conn is one HTTP/2 connection. The reader field belongs to the reader goroutine. All state that is
@@ -30,16 +31,16 @@ import (
 // types with their own methods. Those methods are called with mu held, but have no Locked suffix.
 type conn struct {
 	// Set once.
-	srv         *Server
-	nc          net.Conn
-	peer        peer.Peer
-	account     Account         // may be nil
-	memory      *memory.Account // nil without Config.Memory
-	ctx         context.Context // carries the peer and the accounts
-	tls         *tls.ConnectionState
-	nonblocking *nonblockingWriter // nil if nc is not a socket
-	wake        chan struct{}      // signals that the writer goroutine has work
-	done        chan struct{}      // closed when the connection has ended
+	srv     *Server
+	nc      net.Conn
+	peer    peer.Peer
+	account Account         // may be nil
+	memory  *memory.Account // nil without Config.Memory
+	ctx     context.Context // carries the peer and the accounts
+	tls     *tls.ConnectionState
+	writer  *socket.Writer // nil if nc cannot be written without blocking; used while output.writing is set
+	wake    chan struct{}  // signals that the writer goroutine has work
+	done    chan struct{}  // closed when the connection has ended
 
 	reader     reader
 	backlogged atomic.Bool  // more than backlogBytes are queued
@@ -76,7 +77,7 @@ type conn struct {
 }
 
 func newConn(s *Server, nc net.Conn, keepAlive bool) *conn {
-	c := &conn{srv: s, nc: nc, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	c := &conn{srv: s, nc: socket.Wrap(nc), wake: make(chan struct{}, 1), done: make(chan struct{})}
 	c.timer.index = -1
 	c.peer = peer.Peer{Addr: nc.RemoteAddr(), LocalAddr: nc.LocalAddr()}
 	if s.cfg.ConnInfo != nil {
@@ -85,7 +86,7 @@ func newConn(s *Server, nc net.Conn, keepAlive bool) *conn {
 	if info, ok := c.peer.AuthInfo.(credentials.TLSInfo); ok {
 		c.tls = &info.State
 	}
-	c.nonblocking = newNonblockingWriter(nc)
+	c.writer = socket.NewWriter(c.nc)
 	c.ctx = peer.NewContext(context.Background(), &c.peer)
 	c.reader.init(c)
 	c.mu.streams.open = map[uint32]*stream{}

@@ -22,10 +22,11 @@ type output struct {
 	writeAt instant   // when the current blocking write started, or 0 if there is none
 	woken   bool      // the writer goroutine or a batch writer was woken and has not started
 	batch   bool      // the reader is handling frames and will flush afterward
+	unsent  bool      // conn.writer holds bytes that did not fit into the socket; only a blocking write may follow
 	failed  bool      // a write has failed
 	written sync.Cond // the reader waits here until bytes are written
 
-	inWrite  int // length of the buffer that a blocking write is sending
+	inWrite  int // bytes held by a blocking write, or left over from a nonblocking one
 	charged  int // see chargeOutputLocked
 	progress progress
 
@@ -74,6 +75,9 @@ func (o *output) release(s *Server) {
 		s.putBuffer(b, buf)
 	}
 }
+
+// isPending reports whether there are bytes for the next write.
+func (o *output) isPending() bool { return len(o.bytes) > 0 || len(o.chunks.pending) > 0 || o.unsent }
 
 // hasReady reports whether a stream has data and window, and waits only for the connection.
 func (o *output) hasReady() bool { return o.send.ready.first != nil || o.chunks.ready.first != nil }

@@ -69,7 +69,7 @@ func (r *Replies) Flush() {
 // leaves the rest to the writer goroutine of the connection:
 //
 //	Flush --conns--> batch writer  write, write, write ...
-//	                     |  socket buffer is full, output is large, or TLS
+//	                     |  socket buffer is full, or output is large
 //	                     +--> writer goroutine
 //
 // As a result, a client that does not read delays no other connection.
@@ -102,7 +102,7 @@ func (q *batchWriters) init(w *workers, limit int) {
 // wakeInBatchLocked is like wakeLocked, but for one of many connections. It hands small outputs to a batch writer.
 func (c *conn) wakeInBatchLocked() {
 	o := &c.mu.out
-	if c.nonblocking == nil || len(o.bytes) > batchWriteBytes || o.woken || o.writing || o.batch {
+	if c.writer == nil || len(o.bytes) > batchWriteBytes || o.woken || o.writing || o.batch {
 		c.wakeLocked()
 		return
 	}

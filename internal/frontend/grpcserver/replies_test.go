@@ -4,8 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"net"
-	"runtime"
-	"strings"
 	"testing"
 
 	"golang.org/x/net/http2"
@@ -163,36 +161,5 @@ func TestNonblockingWriteIsNoStall(t *testing.T) {
 	go func() { _, _ = here.Write([]byte("x")) }()
 	if _, err := there.Read(make([]byte, 1)); err != nil {
 		t.Fatalf("the connection was cut off: %v", err)
-	}
-}
-
-// TestNonblockingWriter checks that a socket accepts part of a write, and nothing more once it is full.
-func TestNonblockingWriter(t *testing.T) {
-	if runtime.GOOS == "windows" {
-		t.Skip("Windows has no nonblocking writer")
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	there, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer there.Close()
-	here, err := smallSends{l}.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	p := newNonblockingWriter(here)
-	b := []byte(strings.Repeat("x", 64<<20))
-	first := p.now(b)
-	if first <= 0 || first == len(b) {
-		t.Fatalf("the first nonblocking write took %d of %d bytes, want some but not all", first, len(b))
-	}
-	_ = here.Close()
-	if n := p.now(b); n != 0 {
-		t.Errorf("a write to a closed connection took %d bytes, want 0", n)
 	}
 }

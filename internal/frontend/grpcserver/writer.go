@@ -1,10 +1,10 @@
 package grpcserver
 
 import (
-	"slices"
 	"time"
 
 	"keelson/internal/base/memory"
+	"keelson/internal/base/socket"
 )
 
 // writeLoop is the writer goroutine. It writes when it is woken, until the connection has ended.
@@ -32,8 +32,8 @@ func (c *conn) flush() {
 	o.batch = false
 	if c.mayWriteLocked() {
 		switch n := len(o.bytes); {
-		case n > inlineWriteBytes || len(o.chunks.pending) > 0:
-		case c.nonblocking == nil || n == 0:
+		case n > inlineWriteBytes || len(o.chunks.pending) > 0 || o.unsent:
+		case c.writer == nil || n == 0:
 			c.writeUnlocking()
 		default:
 			c.writeNonblockingUnlocking()
@@ -50,7 +50,7 @@ func (c *conn) flush() {
 // wake the writer goroutine.
 func (c *conn) tryWriteUnlocking(limit int) (done bool) {
 	o := &c.mu.out
-	if c.nonblocking == nil || o.woken || o.batch {
+	if c.writer == nil || o.woken || o.batch || o.unsent {
 		return false
 	}
 	if !c.mayWriteLocked() {
@@ -80,7 +80,7 @@ func (c *conn) mayWriteLocked() bool {
 		return false
 	}
 	c.scheduleLocked()
-	if len(o.bytes) > 0 || len(o.chunks.pending) > 0 {
+	if o.isPending() {
 		return true
 	}
 	return c.mu.drain.closing && !c.mu.drain.closed
@@ -89,7 +89,7 @@ func (c *conn) mayWriteLocked() bool {
 // writeUnlocking writes the output. It may block.
 func (c *conn) writeUnlocking() {
 	o := &c.mu.out
-	if len(o.bytes) == 0 && len(o.chunks.pending) == 0 { // only closing the connection is left
+	if !o.isPending() { // only closing the connection is left
 		c.mu.drain.writtenLocked(c)
 		c.unlockAndNotify()
 		c.closeWrite()
@@ -98,11 +98,18 @@ func (c *conn) writeUnlocking() {
 	}
 	b, buf := o.take()
 	chunks := o.chunks.take()
-	o.writing, o.inWrite = true, len(b)
+	unsent := o.unsent
+	o.writing, o.unsent = true, false
+	o.inWrite += len(b)
+	if c.tls != nil { // the writer holds one encrypted piece at a time
+		o.inWrite += min(len(b)+len(chunks)*socket.PieceBytes, socket.PieceBytes)
+	}
 	c.chargeOutputLocked()
 	var err error
-	if len(b) > 0 {
+	if len(b) > 0 || unsent {
 		err = c.writeBytesUnlocking(b)
+	}
+	if buf != nil {
 		c.srv.putBuffer(b, buf)
 	}
 	for _, p := range chunks {
@@ -134,7 +141,12 @@ func (c *conn) writeBytesUnlocking(b []byte) error {
 	o.writeAt = c.srv.time.now() + min(timeout, longest)*instant(len(b)/writeTimeoutBytes)
 	c.armLocked(o.writeAt + timeout)
 	c.unlockAndNotify()
-	_, err := c.nc.Write(b)
+	var err error
+	if c.writer != nil {
+		err = c.writer.Write(b)
+	} else {
+		_, err = c.nc.Write(b)
+	}
 	c.srv.cfg.Observer.BytesWritten(len(b))
 	if err != nil {
 		c.closeSocket() // the reader sees the error
@@ -144,19 +156,20 @@ func (c *conn) writeBytesUnlocking(b []byte) error {
 	return err
 }
 
-// writeNonblockingUnlocking writes as much of the output as the socket accepts without blocking.
+// writeNonblockingUnlocking writes the output without blocking. What the socket does not accept stays in conn.writer
+// until the next blocking write.
 func (c *conn) writeNonblockingUnlocking() {
 	o := &c.mu.out
 	b, buf := o.take()
 	o.writing = true
 	c.unlockAndNotify()
-	n := c.nonblocking.now(b)
-	c.srv.cfg.Observer.BytesWritten(n)
+	sent := c.writer.TryWrite(b)
+	c.srv.cfg.Observer.BytesWritten(len(b))
 	c.mu.Lock()
-	o.writing = false
-	o.progress.bytes += int64(n)
-	if rest := b[n:]; len(rest) > 0 {
-		o.bytes = slices.Insert(o.begin(c.srv), 0, rest...)
+	o.writing, o.unsent = false, !sent
+	o.progress.bytes += int64(len(b))
+	if !sent {
+		o.inWrite = len(b)
 	}
 	c.chargeOutputLocked()
 	c.srv.putBuffer(b, buf)

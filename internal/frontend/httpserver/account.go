@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/http"
 	"sync"
-	"syscall"
 	"time"
 
 	"google.golang.org/grpc/peer"
@@ -238,9 +237,6 @@ func (c *accounted) NetConn() net.Conn { return c.Conn }
 
 // CloseWrite closes the sending direction.
 func (c *accounted) CloseWrite() error { return closeWrite(c.Conn) }
-
-// SyscallConn implements syscall.Conn.
-func (c *accounted) SyscallConn() (syscall.RawConn, error) { return syscallConn(c.Conn) }
 
 // chargeRequests wraps a handler so that each request is charged to its connection and can be found stalled.
 func chargeRequests(next http.Handler) http.Handler {

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"sync"
-	"syscall"
 	"time"
 
 	"keelson/internal/base/clock"
@@ -320,23 +319,9 @@ func (o *offering) NetConn() net.Conn { return o.Conn }
 // CloseWrite closes the sending direction.
 func (c *limited) CloseWrite() error { return closeWrite(c.Conn) }
 
-// SyscallConn implements syscall.Conn.
-func (c *limited) SyscallConn() (syscall.RawConn, error) { return syscallConn(c.Conn) }
-
-// SyscallConn implements syscall.Conn. Bytes that sniff has already read are not available through the raw
-// connection.
-func (s *sniffed) SyscallConn() (syscall.RawConn, error) { return syscallConn(s.Conn) }
-
 func closeWrite(c net.Conn) error {
 	if half, ok := c.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
 	}
 	return errors.ErrUnsupported
-}
-
-func syscallConn(c net.Conn) (syscall.RawConn, error) {
-	if sc, ok := c.(syscall.Conn); ok {
-		return sc.SyscallConn()
-	}
-	return nil, errors.ErrUnsupported
 }
