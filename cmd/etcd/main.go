@@ -19,6 +19,7 @@ import (
 	"keelson/internal/base/clock"
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/base/memlimit"
+	"keelson/internal/base/sysmon"
 	"keelson/internal/base/vfs"
 	"keelson/internal/config"
 	"keelson/internal/frontend/proxy"
@@ -29,6 +30,7 @@ import (
 var gitSHA string
 
 func main() {
+	sysmon.Relax()
 	// If nobody reads stdout or stderr any more, writes should fail rather than kill the member.
 	signal.Ignore(syscall.SIGPIPE)
 	var children sync.Mutex

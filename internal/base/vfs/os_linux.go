@@ -7,17 +7,25 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"keelson/internal/base/sysmon"
 )
 
 func (f *osFile) syncData() error {
-	return f.control("fdatasync", func(fd uintptr) error {
-		for {
-			// EINTR does not indicate a failed write, so retrying is safe here.
-			if err := unix.Fdatasync(int(fd)); err != unix.EINTR {
-				return err
-			}
+	return f.control("fdatasync", fdatasync)
+}
+
+// fdatasync syncs a file, and lets other goroutines use the CPU meanwhile.
+func fdatasync(fd uintptr) error {
+	for {
+		switch errno := sysmon.BlockingSyscall(unix.SYS_FDATASYNC, fd); errno {
+		case 0:
+			return nil
+		case unix.EINTR: // this does not indicate a failed write, so retrying is safe
+		default:
+			return errno
 		}
-	})
+	}
 }
 
 // allocateAttempts limits the retries of an interrupted fallocate: tmpfs starts again after
