@@ -180,6 +180,10 @@ type raftReceiver struct{ m *Member }
 
 func (p raftReceiver) Step(msg *raftpb.Message) bool { return p.m.replica.Receive(msg) }
 
+func (p raftReceiver) Queue(msg *raftpb.Message) bool { return p.m.replica.QueueMessage(msg) }
+
+func (p raftReceiver) Process() { p.m.replica.Process() }
+
 func (p raftReceiver) IsRemoved(id base.MemberID) bool { return p.m.r.machine.Members.IsRemoved(id) }
 
 func (p raftReceiver) Unreachable(id base.MemberID) { p.m.replica.Unreachable(id) }

@@ -250,6 +250,9 @@ func (c *testCluster) isPaused(id base.MemberID) bool {
 	return c.paused[id]
 }
 
+func (*node) Flush()          {}
+func (*node) RelieveReaders() {}
+
 // Send implements replica.Transport.
 func (nd *node) Send(ms []*raftpb.Message) {
 	c := nd.c

@@ -98,7 +98,8 @@ func (s *Server) Bind(r *replica.Replica) {
 	s.rep = r
 	c := &s.cfg
 	s.rounds = readindex.New(readindex.Config{
-		Ask: r.ReadIndex, NextID: s.ids.next, Applied: s.Applied, Slow: s.readIsSlow,
+		Ask: r.ReadIndex, Queue: r.QueueReadIndex, Submit: r.Submit,
+		NextID: s.ids.next, Applied: s.Applied, Slow: s.readIsSlow,
 		Leads: func() base.Term { return s.leader.Term() }, Now: c.Clock.Now,
 	})
 	s.leader = leader.New(leader.Config{

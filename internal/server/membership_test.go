@@ -284,6 +284,9 @@ type proposals struct {
 	n  map[uint64]int
 }
 
+func (*proposals) Flush()          {}
+func (*proposals) RelieveReaders() {}
+
 func (p *proposals) Send(ms []*raftpb.Message) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

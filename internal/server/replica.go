@@ -54,6 +54,9 @@ var _ replica.SpaceReporter = (*Applier)(nil)
 // ReadIndex is called by the replica with the response to a read-index request.
 func (a *Applier) ReadIndex(id uint64, index base.Index) { a.s.rounds.Deliver(id, index) }
 
+// ServeReads is like ReadIndex, but may serve the reads on the caller's goroutine.
+func (a *Applier) ServeReads(id uint64, index base.Index) { a.s.Reads.Serve(id, index) }
+
 // StateChanged follows elections. It is called with the raft lock held.
 func (a *Applier) StateChanged(st replica.State) {
 	s := a.s

@@ -88,13 +88,22 @@ func (t chaotic) Send(ms []*raftpb.Message) {
 				now = append(now, m)
 				continue
 			}
-			time.AfterFunc(max(late, time.Millisecond), func() { t.next.Send([]*raftpb.Message{m}) })
+			time.AfterFunc(max(late, time.Millisecond), func() {
+				t.next.Send([]*raftpb.Message{m})
+				t.next.Flush()
+			})
 		}
 	}
 	if len(now) > 0 {
 		t.next.Send(now)
 	}
 }
+
+// Flush implements replica.Transport.
+func (t chaotic) Flush() { t.next.Flush() }
+
+// RelieveReaders implements replica.Transport.
+func (t chaotic) RelieveReaders() { t.next.RelieveReaders() }
 
 // tampered returns a modified copy of the message. It must copy because m shares its entries with the sender's
 // log.

@@ -26,6 +26,17 @@ func (t *Transport) deliver(m *pb.Message) error {
 	return t.step(m)
 }
 
+// queue is like deliver, but the caller has to call Raft.Process.
+func (t *Transport) queue(m *pb.Message) error {
+	if err := t.check(m); err != nil {
+		return err
+	}
+	if !t.cfg.Raft.Queue(m) {
+		return errRaftQueueFull
+	}
+	return nil
+}
+
 func (t *Transport) step(m *pb.Message) error {
 	if !t.cfg.Raft.Step(m) {
 		return errRaftQueueFull

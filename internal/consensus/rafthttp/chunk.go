@@ -7,12 +7,16 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"keelson/internal/base/socket"
 )
 
 // chunkConn is the response to a stream's GET, written directly to the connection. Each batch of
-// messages is one chunk and one write with its own deadline. Nothing is buffered.
+// messages is one chunk and one write with its own deadline.
 type chunkConn struct {
 	net.Conn
+	writer  *socket.Writer // nil if the connection cannot be written without blocking
+	unsent  bool           // the writer holds bytes that did not fit into the socket; only writeAll may follow
 	timeout time.Duration
 	reader  *identity   // of the member that requested the stream
 	renewal bool        // whether that member is still reading the connection that this one replaces
@@ -44,29 +48,50 @@ func newBatch(buf []byte) []byte { return append(buf[:0], "00000000\r\n"...) }
 
 // writeBatch sends the frames in buf as one chunk and returns buf.
 func (c *chunkConn) writeBatch(buf []byte) ([]byte, error) {
+	buf = endBatch(buf)
+	return buf, c.writeAll(buf)
+}
+
+// tryWriteBatch is like writeBatch, but never blocks. If the socket is full or has failed, it sets c.unsent.
+func (c *chunkConn) tryWriteBatch(buf []byte) []byte {
+	buf = endBatch(buf)
+	c.unsent = !c.writer.TryWrite(buf)
+	return buf
+}
+
+// endBatch completes the chunk around the frames in buf.
+func endBatch(buf []byte) []byte {
 	const digits = "0123456789abcdef"
 	n := len(buf) - chunkHead
 	for i := range 8 {
 		buf[i] = digits[n>>(28-4*i)&15]
 	}
-	buf = append(buf, "\r\n"...)
-	return buf, c.writeAll(buf)
+	return append(buf, "\r\n"...)
 }
 
 // writeAll writes b in pieces, each with its own deadline, so that a large batch does not time out while it is
-// making progress.
+// making progress. It begins with what tryWriteBatch has left.
 func (c *chunkConn) writeAll(b []byte) error {
-	for len(b) > 0 {
+	for len(b) > 0 || c.unsent {
 		n := min(len(b), pieceBytes)
 		if err := c.SetWriteDeadline(deadline(c.timeout)); err != nil {
 			return err
 		}
-		if _, err := c.Write(b[:n]); err != nil {
+		if err := c.write(b[:n]); err != nil {
 			return err
 		}
 		b = b[n:]
 	}
 	return nil
+}
+
+func (c *chunkConn) write(b []byte) error {
+	if c.writer == nil {
+		_, err := c.Write(b)
+		return err
+	}
+	c.unsent = false
+	return c.writer.Write(b)
 }
 
 // shortenDeadline makes a write in progress time out soon, because this connection is being replaced.
@@ -79,7 +104,7 @@ func (c *chunkConn) shortenDeadline() {
 func (c *chunkConn) finish() {
 	if !c.done.Load() {
 		c.shortenDeadline()
-		_, _ = c.Write([]byte("0\r\n\r\n"))
+		_ = c.write([]byte("0\r\n\r\n"))
 	}
 	c.cut()
 }

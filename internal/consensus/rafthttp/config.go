@@ -73,11 +73,16 @@ type Config struct {
 }
 
 // Raft receives messages and delivery reports. Its methods are called concurrently, including from
-// within Send, and must not block.
+// within Send. Only Process may block.
 type Raft interface {
 	// Step hands over a message, which then belongs to Raft. It returns false if the message was
 	// dropped because the queue is full.
 	Step(m *pb.Message) bool
+	// Queue is like Step, but leaves it to the caller to call Process.
+	Queue(m *pb.Message) bool
+	// Process handles the queued messages on the caller's goroutine. It should take microseconds. If it takes longer,
+	// the stream that called it is not read until the next call of Transport.RelieveReaders.
+	Process()
 	// IsRemoved reports whether id is a removed member.
 	IsRemoved(id base.MemberID) bool
 	// Unreachable reports that messages to id were lost.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"keelson/internal/base/clock"
+	"keelson/internal/base/socket"
 )
 
 // idleLimit is how long an idle connection is kept for the next POST. It is shorter than the five seconds
@@ -205,7 +206,7 @@ func newTransport(cfg Config, read time.Duration, kept int) *http.Transport {
 			if err != nil {
 				return nil, err
 			}
-			return guardedConn{Conn: conn, read: read, write: cfg.WriteTimeout}, nil
+			return guardedConn{Conn: socket.Wrap(conn), read: read, write: cfg.WriteTimeout}, nil
 		},
 	}
 	if cfg.TLS != nil {

@@ -4,7 +4,7 @@
 //
 // # Guarantees
 //
-//   - Send never blocks. Messages of one stream arrive in order or not at all. Lost ones are
+//   - Send and Flush never block. Messages of one stream arrive in order or not at all. Lost ones are
 //     reported with Raft.Unreachable.
 //   - Each queue has a message limit and a byte limit. A silent peer is disconnected after five
 //     seconds.
@@ -22,7 +22,8 @@
 //
 // # Goroutines
 //
-// Each peer has two stream readers, two stream writers and two probers, plus up to four posters
+// Each peer has two stream readers with a pump each (pump.go), two stream writers and two probers. Small batches of
+// messages are written by the caller of Flush, without waking the stream's writer. There are up to four posters
 // while there are messages for the pipeline, and one goroutine for each stream that is being replaced
 // after a change of the TLS files (renew.go). Handlers run on goroutines of the HTTP server. A
 // snapshot is written on its own goroutine and sent on the caller's.

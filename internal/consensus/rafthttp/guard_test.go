@@ -20,6 +20,8 @@ func (r touchyRaft) Step(m *pb.Message) bool {
 	return r.Raft.Step(m)
 }
 
+func (r touchyRaft) Queue(m *pb.Message) bool { return r.Step(m) }
+
 func TestStreamIsDialedAgainAfterPanic(t *testing.T) {
 	var panics atomic.Int64
 	sender := newNode(t, 1, nil)

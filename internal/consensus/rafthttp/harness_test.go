@@ -58,6 +58,9 @@ func (r *recorder) Step(m *pb.Message) (ok bool) {
 	return ok
 }
 
+func (r *recorder) Queue(m *pb.Message) bool { return r.Step(m) }
+func (r *recorder) Process()                 {}
+
 func (r *recorder) IsRemoved(id base.MemberID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -104,6 +107,12 @@ type node struct {
 	logs   *observer.ObservedLogs
 	state  *stateKeeper
 	stats  *counts
+}
+
+// Send queues and flushes messages, as a replica does.
+func (n *node) Send(ms []*pb.Message) {
+	n.Transport.Send(ms)
+	n.Flush()
 }
 
 // eventually polls for a condition that no event announces. It lets the

@@ -27,6 +27,7 @@ type peer struct {
 	cancel context.CancelFunc
 
 	streams [2]*streamWriter // indexed by streamKind
+	readers [2]*streamReader // likewise
 	pipe    *pipeline
 
 	// See oneway.go. Both are indexed by the kind of stream.
@@ -40,6 +41,7 @@ func newPeer(t *Transport, id base.MemberID, urls []*url.URL) *peer {
 	p.activity = &activity{id: id, clock: t.cfg.Clock, logger: t.logger, metrics: t.cfg.Metrics, name: t.cfg.Name}
 	p.ctx, p.cancel = context.WithCancel(t.ctx)
 	p.streams = [2]*streamWriter{newStreamWriter(p, msgAppStream), newStreamWriter(p, messageStream)}
+	p.readers = [2]*streamReader{{p: p, kind: msgAppStream}, {p: p, kind: messageStream}}
 	p.pipe = newPipeline(t, p.ctx, id, p.urls, p.activity)
 	return p
 }
@@ -59,7 +61,7 @@ func (p *peer) heardHeartbeat() {
 func (p *peer) start() {
 	for _, kind := range []streamKind{msgAppStream, messageStream} {
 		p.t.spawn("peer-stream-writer", p.streams[kind].run)
-		p.t.spawn("peer-stream-reader", (&streamReader{p: p, kind: kind}).run)
+		p.t.spawn("peer-stream-reader", p.readers[kind].run)
 	}
 	for _, name := range []string{probeStream, probePipeline} {
 		p.t.spawn("peer-prober", newProber(p, name).run)
@@ -77,10 +79,10 @@ func (p *peer) stop() {
 func (p *peer) send(m *pb.Message) {
 	what := closed
 	if m.GetType() == pb.MsgApp && !p.unread[msgAppStream].Load() {
-		what = p.streams[msgAppStream].q.put(m)
+		what = p.streams[msgAppStream].put(m)
 	}
 	if what == closed && !p.unread[messageStream].Load() {
-		what = p.streams[messageStream].q.put(m)
+		what = p.streams[messageStream].put(m)
 	}
 	if what == closed {
 		what = p.pipe.put(m)

@@ -55,7 +55,8 @@ func newQueue(messages, bytes int, open bool) *queue {
 	return q
 }
 
-// put appends a message. An empty queue accepts a message even if it exceeds the byte limit.
+// put appends a message, without waking the consumer. An empty queue accepts a message even if it exceeds the
+// byte limit.
 func (q *queue) put(m *pb.Message) outcome {
 	cost := messageCost(m)
 	q.mu.Lock()
@@ -69,7 +70,6 @@ func (q *queue) put(m *pb.Message) outcome {
 	q.mu.msgs = append(q.mu.msgs, m)
 	q.mu.count++
 	q.mu.bytes += cost
-	q.signal()
 	return queued
 }
 
@@ -99,6 +99,19 @@ func (q *queue) take(dst []*pb.Message, limit, maxBytes int) []*pb.Message {
 		q.signal()
 	}
 	return dst
+}
+
+// takeIfSmall moves all queued messages to dst if their cost is at most maxBytes, and reports whether it did.
+func (q *queue) takeIfSmall(dst []*pb.Message, maxBytes int) ([]*pb.Message, bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.mu.bytes > maxBytes {
+		return dst, false
+	}
+	dst = append(dst, q.mu.msgs...)
+	clear(q.mu.msgs)
+	q.mu.msgs = q.mu.msgs[:0]
+	return dst, true
 }
 
 // release stops counting the given messages, which were taken earlier, against the queue's limits.

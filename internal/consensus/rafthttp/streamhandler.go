@@ -7,6 +7,8 @@ import (
 	"path"
 
 	"go.uber.org/zap"
+
+	"keelson/internal/base/socket"
 )
 
 // serveStream handles a GET for a stream. The order of the checks, the statuses and the texts are
@@ -78,7 +80,8 @@ func (t *Transport) serveConn(w http.ResponseWriter, p *peer, kind streamKind, r
 	if err := limitRetransmission(hijacked, t.cfg.WriteTimeout); err != nil {
 		t.logger.Debug("failed to limit retransmissions on a stream", zap.Error(err))
 	}
-	conn := &chunkConn{Conn: hijacked, timeout: t.cfg.WriteTimeout, reader: parseIdentity(request)}
+	conn := &chunkConn{Conn: socket.Wrap(hijacked), timeout: t.cfg.WriteTimeout, reader: parseIdentity(request)}
+	conn.writer = socket.NewWriter(conn.Conn)
 	conn.renewal = request.Get(headerRenewal) != ""
 	if err := conn.startResponse(h, t.cfg.Clock.Now()); err != nil {
 		conn.cut()

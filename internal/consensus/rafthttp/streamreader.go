@@ -1,13 +1,13 @@
 package rafthttp
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -19,6 +19,8 @@ type streamReader struct {
 	p    *peer
 	kind streamKind
 	last time.Time // time of the most recent dial
+	// lent is the stream's pump while it is in Raft.Process, and nil otherwise.
+	lent atomic.Pointer[pump]
 }
 
 // redialInterval is the time between two dials of one stream. There is no backoff: a restarted
@@ -38,7 +40,7 @@ var (
 // run returns when the peer is stopped or reports that this member was removed.
 func (r *streamReader) run() {
 	for r.awaitRedial() {
-		// A session only decodes messages and queues them, so it is safe to dial again after a panic.
+		// A session only dials, and leaves the messages to a pump, so it is safe to dial again after a panic.
 		err := r.p.t.cfg.Guard.Do("peer stream", r.session)
 		r.p.cannotRead[r.kind].Store(true)
 		if errors.Is(err, errGone) {
@@ -91,42 +93,6 @@ func (r *streamReader) session() error {
 		r.p.activity.failed(fmt.Errorf("failed to read %s on %s (%w)", r.p.id, r.kind, err))
 	}
 	return err
-}
-
-// read steps messages until the connection fails. It always returns an error. It calls onHeartbeat for each link
-// heartbeat.
-func (r *streamReader) read(body io.Reader, onHeartbeat func()) error {
-	t := r.p.t
-	d := &decoder{
-		kind:   r.kind,
-		r:      bufio.NewReaderSize(body, wireBuffer),
-		own:    t.cfg.ID,
-		remote: r.p.id,
-		memory: &t.reading,
-	}
-	for {
-		m, n, err := d.next()
-		if err != nil {
-			return err
-		}
-		t.cfg.Metrics.BytesReceived(r.p.id, n)
-		if t.conflicts(r.p.identity.Load()) {
-			return errOtherHistory
-		}
-		if m == nil {
-			r.p.heardHeartbeat()
-			onHeartbeat()
-			continue
-		}
-		if err := t.deliver(m); err != nil {
-			t.cfg.Metrics.ReceiveFailed(r.p.id)
-			const text = "dropped a Raft message that was received"
-			if t.gate.open(text) {
-				t.logger.Warn(text, append(r.fields(),
-					zap.Stringer("message-type", m.GetType()), zap.Error(err))...)
-			}
-		}
-	}
 }
 
 // dial requests the stream and checks the response.

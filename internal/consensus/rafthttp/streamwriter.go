@@ -2,15 +2,22 @@ package rafthttp
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
+
+	"keelson/internal/base/socket"
 )
 
 // streamWriter writes messages of one kind into the response to the peer's latest GET. While there is no
 // such response, its queue is closed and messages use another connection.
+//
+// Small batches are written by the goroutine that calls Transport.Flush, without blocking. The stream's own goroutine
+// does everything that may block: large batches, the rest of a batch that found the socket full, link heartbeats, and
+// changes of the connection.
 type streamWriter struct {
 	p    *peer
 	kind streamKind
@@ -24,7 +31,12 @@ type streamWriter struct {
 	// The queue is open while this field is set.
 	writing atomic.Pointer[chunkConn]
 
-	// These fields are owned by the run method.
+	// listed is set while the stream is in Transport.unflushed, whose lock guards the field.
+	listed bool
+
+	// owner guards the remaining fields. The run method holds it while it waits for the socket, so other goroutines
+	// may only try to lock it.
+	owner sync.Mutex
 	conn  *chunkConn
 	enc   encoder
 	buf   []byte
@@ -36,6 +48,8 @@ const (
 	batchMessages = 256
 	batchBytes    = 1 << 20
 	keptBatch     = 4 << 20 // a larger buffer is freed after the write
+	// directBytes is the largest batch that the flush method writes itself. A message's cost exceeds its encoded size.
+	directBytes = socket.PieceBytes / 2
 )
 
 var errClosedByPeer = errors.New("the peer closed the stream")
@@ -69,6 +83,59 @@ func (w *streamWriter) closed(conn *chunkConn) {
 	w.q.signal()
 }
 
+// put queues a message for the next call of Transport.Flush.
+func (w *streamWriter) put(m *pb.Message) outcome {
+	what := w.q.put(m)
+	if what == queued {
+		w.p.t.unflushed.add(w)
+	}
+	return what
+}
+
+// flush writes the queued messages if that is possible without blocking, and otherwise wakes the run method.
+func (w *streamWriter) flush() {
+	done := false
+	if w.owner.TryLock() {
+		done = w.tryWrite()
+		w.owner.Unlock()
+	}
+	if !done {
+		w.q.signal()
+	}
+}
+
+// tryWrite writes the queued messages without blocking. It returns false if it has left work for the run method.
+func (w *streamWriter) tryWrite() (done bool) {
+	t, c := w.p.t, w.conn
+	if c == nil || c.writer == nil || c.unsent || c.done.Load() || t.conflicts(c.reader) {
+		return false
+	}
+	var small bool
+	w.batch, small = w.q.takeIfSmall(w.batch[:0], directBytes)
+	if len(w.batch) == 0 {
+		return small
+	}
+	defer w.releaseBatch()
+	w.buf = newBatch(w.buf)
+	for _, m := range w.batch {
+		var err error
+		w.buf, err = w.enc.append(w.buf, m)
+		if err != nil {
+			t.cfg.Metrics.SendFailed(w.p.id)
+			c.done.Store(true) // the run method closes the connection and reports the loss
+			return false
+		}
+	}
+	w.buf = c.tryWriteBatch(w.buf)
+	t.cfg.Metrics.BytesSent(w.p.id, len(w.buf)-chunkFrame)
+	return !c.unsent
+}
+
+func (w *streamWriter) releaseBatch() {
+	w.q.release(w.batch...)
+	clear(w.batch)
+}
+
 // run writes messages and heartbeats until the peer is stopped.
 func (w *streamWriter) run() {
 	beat := w.p.t.cfg.Clock.NewTicker(w.p.t.beatInterval())
@@ -79,19 +146,37 @@ func (w *streamWriter) run() {
 			w.end()
 			return
 		case <-beat.C():
-			w.takeAttached()
-			if w.conn != nil {
-				w.write(nil)
-			}
+			w.writeHeartbeat()
 		case <-w.q.wake:
-			w.takeAttached()
-			w.batch = w.q.take(w.batch[:0], batchMessages, batchBytes)
-			if len(w.batch) > 0 {
-				w.write(w.batch)
-				w.q.release(w.batch...)
-				clear(w.batch)
-			}
+			w.writeQueued()
 		}
+	}
+}
+
+func (w *streamWriter) writeHeartbeat() {
+	w.owner.Lock()
+	defer w.owner.Unlock()
+	w.takeAttached()
+	if w.conn != nil {
+		w.write(nil)
+	}
+}
+
+// writeQueued writes what the flush method has left, and one batch from the queue.
+func (w *streamWriter) writeQueued() {
+	w.owner.Lock()
+	defer w.owner.Unlock()
+	w.takeAttached()
+	if w.conn != nil && w.conn.unsent {
+		if err := w.conn.writeAll(nil); err != nil {
+			w.p.t.cfg.Metrics.SendFailed(w.p.id)
+			w.lose(err)
+		}
+	}
+	w.batch = w.q.take(w.batch[:0], batchMessages, batchBytes)
+	if len(w.batch) > 0 {
+		w.write(w.batch)
+		w.releaseBatch()
 	}
 }
 
@@ -177,6 +262,8 @@ func (w *streamWriter) lose(err error) {
 
 // end closes the connections when the peer is stopped.
 func (w *streamWriter) end() {
+	w.owner.Lock()
+	defer w.owner.Unlock()
 	w.q.setOpen(false)
 	w.next.Lock()
 	conn := w.next.conn
@@ -197,4 +284,32 @@ func (w *streamWriter) fields() []zap.Field {
 		zap.Stringer("local-member-id", w.p.t.cfg.ID),
 		zap.Stringer("remote-peer-id", w.p.id),
 	}
+}
+
+// streamList holds the streams that have queued messages and have not been flushed yet. Each is listed at most once.
+type streamList struct {
+	mu      sync.Mutex
+	streams []*streamWriter
+}
+
+func (l *streamList) add(w *streamWriter) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !w.listed {
+		w.listed = true
+		l.streams = append(l.streams, w)
+	}
+}
+
+// next removes and returns the stream that has waited longest, or returns nil if there is none.
+func (l *streamList) next() *streamWriter {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.streams) == 0 {
+		return nil
+	}
+	w := l.streams[0]
+	w.listed = false
+	l.streams = slices.Delete(l.streams, 0, 1)
+	return w
 }

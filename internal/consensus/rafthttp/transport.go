@@ -34,6 +34,8 @@ type Transport struct {
 	renewal   chan struct{} // holds a value while the replacement of a stream is being dialed
 	keptLoads atomic.Uint64 // Config.TLSLoads when the kept connections were last replaced
 
+	unflushed streamList
+
 	gate logGate // rate-limits log lines that peers can trigger
 
 	ctx    context.Context // ends with Stop
@@ -102,8 +104,8 @@ func (t *Transport) enter() bool {
 	return true
 }
 
-// Send queues messages for their receivers. It never blocks. Messages to ID 0 (raft's way of canceling
-// a message) and to unknown members are dropped. The caller must not modify the messages afterwards.
+// Send queues messages for their receivers, and Flush must follow. Send never blocks. Messages to ID 0 (raft's way of
+// canceling a message) and to unknown members are dropped. The caller must not modify the messages afterwards.
 func (t *Transport) Send(ms []*pb.Message) {
 	for _, m := range ms {
 		id := base.MemberID(m.GetTo())
@@ -128,6 +130,14 @@ func (t *Transport) Send(ms []*pb.Message) {
 			t.logger.Debug("ignored message send request; unknown remote peer target",
 				zap.Stringer("type", m.GetType()), zap.Stringer("unknown-target-peer-id", id))
 		}
+	}
+}
+
+// Flush starts sending the queued messages. It never blocks, but it encrypts and writes small batches itself, so the
+// caller should not hold a lock that others need.
+func (t *Transport) Flush() {
+	for w := t.unflushed.next(); w != nil; w = t.unflushed.next() {
+		w.flush()
 	}
 }
 

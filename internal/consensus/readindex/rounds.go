@@ -14,8 +14,12 @@ import (
 // Config holds the callbacks that Rounds uses. Ask, Applied and Leads are called with the raft lock
 // held and must not block.
 type Config struct {
-	Ask     func(id uint64) // starts raft's ReadIndex; the result must be passed to Deliver
-	NextID  func() uint64   // ascending, and unique in the cluster
+	Ask func(id uint64) // starts raft's ReadIndex; the result must be passed to Deliver
+	// Queue is like Ask, but raft may not see the request until Submit is called. Submit is called without any lock,
+	// so raft can run on the caller's goroutine.
+	Queue   func(id uint64)
+	Submit  func()
+	NextID  func() uint64 // ascending, and unique in the cluster
 	Applied func() base.Index
 	Leads   func() base.Term // the term in which this member leads, or 0
 	Now     func() time.Time
@@ -107,54 +111,63 @@ func (q *Rounds) finishLocked(r *Round, err error) {
 func (q *Rounds) Join() *Round {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.joinLocked()
+	return q.joinLocked(q.cfg.Ask)
 }
 
 // JoinAsync is like Join, but for an asynchronous read. TakeEnded returns the read's ID once the round has ended.
+// JoinAsync may call Config.Submit, so the caller must not hold any lock.
 func (q *Rounds) JoinAsync(id uint64) {
 	q.mu.Lock()
-	defer q.mu.Unlock()
+	starts := q.round == nil
 	if q.waiting == nil {
 		q.waiting = newRound()
 	}
 	q.waiting.ids = append(q.waiting.ids, id)
-	q.joinLocked()
+	q.joinLocked(q.cfg.Queue)
+	q.mu.Unlock()
+	if starts {
+		q.cfg.Submit()
+	}
 }
 
-func (q *Rounds) joinLocked() *Round {
+func (q *Rounds) joinLocked(ask func(id uint64)) *Round {
 	if q.waiting == nil {
 		q.waiting = newRound()
 	}
 	r := q.waiting
 	if q.round == nil {
-		q.startLocked()
+		q.startLocked(ask)
 	}
 	return r
 }
 
-func (q *Rounds) startLocked() {
+func (q *Rounds) startLocked(ask func(id uint64)) {
 	r := q.waiting
 	q.round, q.waiting = r, nil
 	r.term, r.began = q.cfg.Leads(), q.cfg.Now()
-	r.first = q.askLocked()
+	r.first = q.askLocked(ask)
 }
 
-func (q *Rounds) askLocked() uint64 {
+func (q *Rounds) askLocked(ask func(id uint64)) uint64 {
 	id := q.cfg.NextID()
 	q.round.asked++
-	q.cfg.Ask(id)
+	ask(id)
 	return id
 }
 
 // Deliver receives the index for a ReadIndex request. The response to any of the active round's requests
 // will do, because all of its reads joined before the first request. Responses for earlier rounds are
 // ignored.
-func (q *Rounds) Deliver(id uint64, index base.Index) {
+func (q *Rounds) Deliver(id uint64, index base.Index) { q.DeliverAndTake(id, index, 0) }
+
+// DeliverAndTake is like Deliver. If the round ends at once and has at most limit asynchronous reads, DeliverAndTake
+// returns their IDs, and the caller must serve them. TakeEnded does not return those reads.
+func (q *Rounds) DeliverAndTake(id uint64, index base.Index, limit int) (reads []uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	r := q.round
 	if r == nil || id < r.first {
-		return
+		return nil
 	}
 	q.round = nil
 	// A quorum responded after the round started. If this member was the leader throughout, no
@@ -169,9 +182,13 @@ func (q *Rounds) Deliver(id uint64, index base.Index) {
 		r.term = 0
 	}
 	if q.waiting != nil {
-		q.startLocked()
+		q.startLocked(q.cfg.Ask)
+	}
+	if len(r.ids) <= limit && q.cfg.Applied() >= index {
+		reads, r.ids = r.ids, nil
 	}
 	q.awaitLocked(r, index)
+	return reads
 }
 
 // awaitLocked ends round r once the given index is applied.
@@ -237,7 +254,7 @@ func (q *Rounds) Fail(err error) {
 	if r := q.round; r != nil {
 		q.round = nil
 		if q.waiting != nil {
-			q.startLocked()
+			q.startLocked(q.cfg.Ask)
 		}
 		q.finishLocked(r, err)
 	}
@@ -253,7 +270,7 @@ func (q *Rounds) Repeat() {
 	if q.round.asked > 1 {
 		q.cfg.Slow(q.round.first)
 	}
-	q.askLocked()
+	q.askLocked(q.cfg.Ask)
 }
 
 // AskAgain sends the ReadIndex request again, because there is a new leader.
@@ -261,6 +278,6 @@ func (q *Rounds) AskAgain() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.round != nil {
-		q.askLocked()
+		q.askLocked(q.cfg.Ask)
 	}
 }

@@ -23,6 +23,8 @@ func newRounds(a *asker) *Rounds {
 	id := uint64(0)
 	return New(Config{
 		Ask:     func(id uint64) { a.asked = append(a.asked, id) },
+		Submit:  func() {},
+		Queue:   func(id uint64) { a.asked = append(a.asked, id) },
 		NextID:  func() uint64 { id++; return id },
 		Leads:   func() base.Term { return a.term },
 		Now:     func() time.Time { return a.now },

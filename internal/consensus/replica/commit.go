@@ -8,11 +8,14 @@ import (
 	"keelson/internal/base"
 )
 
-// QuickMachine is a Machine that knows which entries are quick to apply.
+// QuickMachine is a Machine that can do small pieces of work on a goroutine that is already awake.
 type QuickMachine interface {
 	// Quick reports whether each entry takes only some microseconds to apply. Called with the raft
 	// lock held. It must not block.
 	Quick(ents []*pb.Entry) bool
+	// ServeReads is like Machine.ReadIndex, but is called without the raft lock, and may serve a few of the waiting
+	// reads before it returns.
+	ServeReads(id uint64, index base.Index)
 }
 
 // applyLoop applies everything that is committed as one batch. Between batches, and when idle, the
@@ -35,7 +38,9 @@ func (r *Replica) applyLoop() {
 			if !r.apply(ents) {
 				return
 			}
-			r.acknowledge(msgs)
+			if r.reply(msgs) {
+				r.process(onOther)
+			}
 			clear(ents)
 		}
 		for _, task := range tasks {
@@ -65,13 +70,6 @@ func (r *Replica) apply(ents []*pb.Entry) bool {
 	r.applied.Store(last.GetIndex())
 	r.appliedTerm.Store(last.GetTerm())
 	return true
-}
-
-// applyOnLog applies a message on the log goroutine, which has claimed applyq, and ends the claim.
-func (r *Replica) applyOnLog(m *pb.Message) bool {
-	ok := r.apply(m.Entries)
-	r.applyq.release()
-	return ok
 }
 
 // applyConfChange changes raft's configuration and waits for it, because raft must have the change before

@@ -52,7 +52,8 @@ type Log interface {
 // Machine is the state machine that applies committed entries.
 type Machine interface {
 	// Apply applies committed entries in log order. It runs on one goroutine at a time: the apply
-	// goroutine or, for a QuickMachine, the log goroutine. It must therefore not wait for the log. It passes
+	// goroutine or, for a QuickMachine, the log goroutine or a caller of Process. It must therefore not wait for the
+	// log or for other members. It passes
 	// each configuration change to the conf function exactly once, in order, passing nil for an invalid change.
 	// The entries' bytes are immutable and may be kept. An error stops the replica.
 	Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState) error
@@ -60,7 +61,7 @@ type Machine interface {
 	// reports whether there is more. An error stops the replica.
 	Background() (more bool, err error)
 	// ReadIndex delivers the result of Replica.ReadIndex(id): the reads may run once the given index is applied.
-	// It is called with the raft lock held and must not block.
+	// It may be called with the raft lock held, and must not block.
 	ReadIndex(id uint64, index base.Index)
 	// StateChanged reports a new leader, term or role. Called with the raft lock held. It must not
 	// block.
@@ -119,10 +120,16 @@ type Hooks struct {
 	Spooled func()
 }
 
-// Transport sends raft messages to other members, never a MsgSnap. Send must not block. It may drop
+// Transport sends raft messages to other members, never a MsgSnap. Its methods must not block. It may drop
 // messages: raft retries.
 type Transport interface {
+	// Send queues messages. The raft lock may be held.
 	Send([]*pb.Message)
+	// Flush starts sending the queued messages. It follows each Send, once the raft lock has been released.
+	Flush()
+	// RelieveReaders is called on each tick. A transport that calls Replica.Process must then resume receiving on
+	// another goroutine if such a call is in progress, because the call may be stuck.
+	RelieveReaders()
 }
 
 // State is the leader, term and role as this member knows them.

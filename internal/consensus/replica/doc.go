@@ -6,7 +6,7 @@
 //
 // Start starts three goroutines, and Stop ends them. They are labeled in profiles:
 //
-//	loop    steps raft for ticks and for messages from peers. It never waits for the other two.
+//	loop    steps raft for ticks and for work that others leave to it. It never waits for the other two.
 //	log     writes everything queued for the log with one write and at most one sync, then steps raft
 //	        with the acknowledgements. It waits for apply only to install a snapshot.
 //	apply   applies everything committed as one batch, then steps raft with the acknowledgement. When
@@ -17,8 +17,8 @@
 //
 // All input for raft goes through the inbox. A goroutine that holds the raft lock drains the
 // inbox, steps raft with its content and carries out the result; this is called a pass. The three
-// goroutines and the proposing goroutines all run passes (process.go). The log goroutine also
-// applies entries that are quick to apply.
+// goroutines, the proposing goroutines and the readers of the peers' streams all run passes (process.go).
+// The log goroutine and the readers also apply entries that are quick to apply.
 //
 // This design uses raft's AsyncStorageWrites: peers receive a batch while it is still being synced locally.
 // An entry counts as stored locally once its sync has completed.

@@ -168,6 +168,8 @@ func (m *memMachine) leave(space int64) {
 	m.space = space + 1
 }
 
+func (m *memMachine) ServeReads(id uint64, index base.Index) { m.ReadIndex(id, index) }
+
 // Quick lets either goroutine apply every other entry.
 func (m *memMachine) Quick(ents []*pb.Entry) bool {
 	m.mu.Lock()
@@ -313,6 +315,8 @@ type node struct {
 type transport func([]*pb.Message)
 
 func (f transport) Send(ms []*pb.Message) { f(ms) }
+func (transport) Flush()                  {}
+func (transport) RelieveReaders()         {}
 
 func newNode(t *testing.T, id base.MemberID, send func([]*pb.Message), adjust func(*Config)) *node {
 	t.Helper()

@@ -86,7 +86,7 @@ func (m *inbox) putProposal(p *Proposal, limit int) error {
 
 // putMessage adds a peer's message, within the limits of c. Messages without entries (votes,
 // heartbeats, acknowledgments) are counted separately, so that a flood of entries cannot displace
-// a leader's heartbeat. So are proposals, which count until releaseForwarded is called.
+// a leader's heartbeat. So are proposals, which count until releaseForwarded is called. It does not wake the loop.
 func (m *inbox) putMessage(msg *pb.Message, c *Config) bool {
 	control := len(msg.Entries) == 0 && msg.Snapshot == nil && len(msg.Context) <= maxControlContext
 	bytes := 0
@@ -113,7 +113,6 @@ func (m *inbox) putMessage(msg *pb.Message, c *Config) bool {
 	}
 	m.in.messages = append(m.in.messages, msg)
 	m.mu.Unlock()
-	m.signal()
 	return true
 }
 
@@ -129,6 +128,15 @@ func (m *inbox) putAcks(acks []*pb.Message) bool {
 	}
 	m.in.acks = append(m.in.acks, acks...)
 	return true
+}
+
+// putRead adds a request for a read index. It does not wake the loop.
+func (m *inbox) putRead(id uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.closed {
+		m.in.reads = append(m.in.reads, id)
+	}
 }
 
 // putUnreachable records that messages to the given member were lost. Each member is listed at most once.

@@ -11,14 +11,14 @@ import (
 	"keelson/internal/base"
 )
 
-// loop processes the inbox on ticks, on messages from peers, and on behalf of goroutines that found the
-// raft lock already held (process.go).
+// loop processes the inbox on ticks, and on behalf of goroutines that cannot run a pass themselves (process.go).
 func (r *Replica) loop() {
 	ticker := r.cfg.Clock.NewTicker(r.cfg.Tick)
 	defer ticker.Stop()
 	r.raftMu.Lock()
 	r.firstPass()
 	r.raftMu.Unlock()
+	r.cfg.Transport.Flush()
 	for {
 		tick := false
 		select {
@@ -27,14 +27,16 @@ func (r *Replica) loop() {
 			return
 		case <-ticker.C():
 			tick = true
+			r.cfg.Transport.RelieveReaders()
 		case <-r.inbox.wake:
 		}
 		r.raftMu.Lock()
 		if tick {
 			r.tick()
 		}
-		r.processInbox(false)
+		r.processInbox(onOther)
 		r.raftMu.Unlock()
+		r.cfg.Transport.Flush()
 	}
 }
 
@@ -43,7 +45,7 @@ func (r *Replica) firstPass() {
 	defer r.stopIfUnreadable()
 	r.campaignIfAlone()
 	r.processReady()
-	r.queueCommitted(false)
+	r.queueCommitted(onOther)
 }
 
 // tick advances raft's clock.
@@ -267,7 +269,8 @@ func (r *Replica) processReady() {
 		}
 		for _, rs := range rd.ReadStates {
 			if id, ok := decodeReadID(rs.RequestCtx); ok {
-				r.cfg.Machine.ReadIndex(id, base.Index(rs.Index))
+				r.read.deliver(r.cfg.Machine)
+				r.read = readResult{id: id, index: base.Index(rs.Index), valid: true}
 			}
 		}
 		if out := r.route(rd.Messages); len(out) > 0 {
@@ -302,7 +305,7 @@ func (r *Replica) route(msgs []*pb.Message) (out []*pb.Message) {
 // queueAppend queues a MsgStorageAppend for the log goroutine.
 func (r *Replica) queueAppend(m *pb.Message) {
 	if m.Snapshot != nil {
-		r.queueCommitted(false) // entries committed before the snapshot are applied first
+		r.queueCommitted(onOther) // entries committed before the snapshot are applied first
 		r.restored++
 		r.installing++
 		r.lastQueued = m.Snapshot.GetMetadata().GetIndex() // the snapshot replaces the whole log
@@ -317,7 +320,11 @@ func (r *Replica) queueAppend(m *pb.Message) {
 	if n := len(m.Entries); n > 0 {
 		r.lastQueued = m.Entries[n-1].GetIndex()
 	}
-	r.logq.put(m)
+	if r.notices.trim(m) {
+		r.logq.putLater(m)
+	} else {
+		r.logq.put(m)
+	}
 }
 
 // isWork reports whether m needs a write of its own. A new commit index does not.
@@ -332,7 +339,7 @@ func (r *Replica) queueApply(m *pb.Message) {
 		r.committed = append(r.committed, m)
 		return
 	}
-	r.queueCommitted(false) // to stay in order
+	r.queueCommitted(onOther) // to stay in order
 	r.viaLog.Add(1)
 	r.logq.put(m)
 }
@@ -367,7 +374,7 @@ func (r *Replica) publishState(rd *raft.Ready) {
 		r.condition.cluster = report{severity: disabled, at: r.ticks} // until the next leader reports
 	}
 	if now.Leader != r.state.Leader {
-		r.logLeader(r.state.Leader, now)
+		logLeader(r.log, r.cfg.ID, r.state.Leader, now)
 	}
 	r.state = now
 	if !now.IsLeader {
@@ -381,14 +388,14 @@ func (r *Replica) publishState(rd *raft.Ready) {
 
 // logLeader logs a change of leader with the same lines as etcd. In etcd they come from raft.Node,
 // which this package does not use.
-func (r *Replica) logLeader(before base.MemberID, now State) {
-	switch log := r.log.Named("raft").Sugar(); {
+func logLeader(logger *zap.Logger, self, before base.MemberID, now State) {
+	switch log := logger.Named("raft").Sugar(); {
 	case now.Leader == 0:
-		log.Infof("raft.node: %s lost leader %s at term %d", r.cfg.ID, before, now.Term)
+		log.Infof("raft.node: %s lost leader %s at term %d", self, before, now.Term)
 	case before == 0:
-		log.Infof("raft.node: %s elected leader %s at term %d", r.cfg.ID, now.Leader, now.Term)
+		log.Infof("raft.node: %s elected leader %s at term %d", self, now.Leader, now.Term)
 	default:
-		log.Infof("raft.node: %s changed leader from %s to %s at term %d", r.cfg.ID, before, now.Leader, now.Term)
+		log.Infof("raft.node: %s changed leader from %s to %s at term %d", self, before, now.Leader, now.Term)
 	}
 }
 

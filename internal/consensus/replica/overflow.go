@@ -127,6 +127,7 @@ func (o *overflow) unspool(next *pb.Message) *pb.Message {
 		} else if next == nil || !o.inbox.putMessage(next, o.cfg) {
 			return next
 		}
+		o.inbox.signal()
 		next = nil
 		o.waiting.Add(-1)
 	}

@@ -2,48 +2,95 @@ package replica
 
 import (
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"keelson/internal/base"
 )
 
 // Raft's state machine is stepped by one goroutine at a time, the one that holds the raft lock
 // (raftMu). One pass takes everything from the inbox, steps raft and carries out what raft returns.
-// Waking another goroutine costs microseconds, so a goroutine that has filled the inbox runs the
-// pass itself if the lock is free:
+// Waking another goroutine costs more than a small pass, so a goroutine that has filled the inbox
+// runs the pass itself if the lock is free:
 //
 //	proposer         if no entry is being written. Otherwise the proposals wait and the next batch
 //	                 grows. The loop sends them to the followers meanwhile. Without followers they
-//	                 wait for the log goroutine.
+//	                 wait for the log goroutine. Requests for a read index are submitted in the same way.
+//	peer's reader    after the last message that has arrived. It also applies what became committed,
+//	                 if that is quick, or serves the reads whose index has arrived.
 //	log goroutine    after it stored a batch. It also applies what became committed, if that is
 //	                 quick and nothing else waits to be written.
 //	apply goroutine  after it applied a batch
-//	loop             for ticks, for messages from peers, and if the lock was held by another goroutine
+//	loop             for ticks, and if the lock was held by another goroutine
 //
-// As a result, an uncontended write wakes only one goroutine:
+// After the pass, the same goroutine writes raft's messages to the peers' sockets. As a result, an
+// uncontended write wakes only the log goroutine of each member, and a read wakes nothing:
 //
-//	proposer  propose, step --wake--> log  write, sync, step, apply, respond
+//	proposer       propose, step, send --wake--> log  write, sync, step
+//	peer's reader  step, send the commit index, apply, respond
 //
 // Only the loop waits for the lock. The others use TryLock, and wake the loop if that fails. Calls
 // to Machine and Transport under the lock must not block, nor wait for a lock that is held during a
 // proposal: docs/internals/locks.md has the order.
 
-// processOrWake processes the inbox if the raft lock is free, and otherwise wakes the loop.
-func (r *Replica) processOrWake() {
-	if !r.raftMu.TryLock() {
-		r.inbox.signal()
-		return
-	}
-	r.processInbox(false)
-	r.raftMu.Unlock()
+// runner is the kind of goroutine that runs a pass. It determines what the goroutine may do afterward.
+type runner int
+
+const (
+	onOther runner = iota // the loop, the apply goroutine or a proposer
+	onLog
+	onPeer
+)
+
+// followUp is work that a pass leaves to its own goroutine, to be done after the raft lock has been released.
+type followUp struct {
+	apply *pb.Message // committed entries, for which the goroutine has claimed applyq; may be nil
+	read  readResult
 }
 
-// Submit makes raft process the proposals that were queued with Queue. It never blocks.
+// readResult is raft's response to a request for a read index. The zero value stands for no response.
+type readResult struct {
+	id    uint64
+	index base.Index
+	valid bool
+}
+
+// Process lets raft handle the messages that were queued with QueueMessage. It may also apply a few entries or serve a
+// few reads, so it blocks if they do; see Transport.RelieveReaders. The caller must not hold any lock.
+func (r *Replica) Process() { r.process(onPeer) }
+
+// process runs a pass if the raft lock is free, and otherwise wakes the loop. If the pass leaves entries to apply,
+// process applies them and runs another pass. It returns false if applying has failed.
+func (r *Replica) process(on runner) bool {
+	for {
+		if !r.raftMu.TryLock() {
+			r.inbox.signal()
+			return true
+		}
+		next := r.processInbox(on)
+		r.raftMu.Unlock()
+		r.cfg.Transport.Flush()
+		if next.read.valid {
+			r.quick.ServeReads(next.read.id, next.read.index)
+		}
+		if next.apply == nil {
+			return true
+		}
+		ok := r.apply(next.apply.Entries)
+		r.applyq.release()
+		if !ok || !r.reply([]*pb.Message{next.apply}) {
+			return ok
+		}
+	}
+}
+
+// Submit makes raft process what was queued with Queue and QueueReadIndex. It never blocks.
 func (r *Replica) Submit() {
-	if !r.unsubmitted.Load() { // nothing was queued, for example after a batch of reads
+	if !r.unsubmitted.Load() {
 		return
 	}
 	r.unsubmitted.Store(false)
 	switch busy := r.storing.Load() > 0; {
 	case !busy:
-		r.processOrWake()
+		r.process(onOther)
 	case r.Alone() == NotAlone:
 		r.inbox.signal()
 	default:
@@ -55,11 +102,11 @@ func (r *Replica) Submit() {
 // Wake is like Submit, but is safe to call while holding any lock or while applying entries.
 func (r *Replica) Wake() { r.inbox.signal() }
 
-// processInbox runs one pass. The caller must hold the raft lock. The log goroutine passes true for onLog, and
-// must apply the returned message, if any, after releasing the lock.
-func (r *Replica) processInbox(onLog bool) (own *pb.Message) {
+// processInbox runs one pass. The caller must hold the raft lock. After releasing the lock, it must flush the
+// transport and do the returned work, of which there is none for onOther.
+func (r *Replica) processInbox(on runner) (next followUp) {
 	if r.stopped() {
-		return nil
+		return followUp{}
 	}
 	defer r.stopIfLost()
 	r.storage.reads.reset()
@@ -86,21 +133,34 @@ func (r *Replica) processInbox(onLog bool) (own *pb.Message) {
 	}
 	r.readIndex(in.reads)
 	r.processReady()
-	own = r.queueCommitted(onLog)
+	next.apply = r.queueCommitted(on)
 	r.updateAlone()
+	// Reads and entries must not wait for each other, so the goroutine takes on only one of the two.
+	if on == onPeer && next.apply == nil && r.quick != nil {
+		next.read, r.read = r.read, readResult{}
+	}
+	r.read.deliver(r.cfg.Machine)
 	if r.logSpace.short {
 		r.awaitLogSpace()
 	}
-	return own
+	return next
 }
 
-// queueCommitted queues committed entries for the apply goroutine. It returns them to the log
-// goroutine instead if they are quick to apply and nothing waits to be stored or applied.
-func (r *Replica) queueCommitted(onLog bool) (own *pb.Message) {
+// deliver passes the result to the machine, if there is one, and forgets it.
+func (res *readResult) deliver(m Machine) {
+	if res.valid {
+		m.ReadIndex(res.id, res.index)
+		*res = readResult{}
+	}
+}
+
+// queueCommitted queues committed entries for the apply goroutine. It returns them to the caller instead if
+// they are quick to apply, nothing else waits to be applied, and the caller has no other work.
+func (r *Replica) queueCommitted(on runner) (own *pb.Message) {
 	ready := r.committed
 	r.committed = r.committed[:0]
-	if onLog && len(ready) == 1 && r.storing.Load() == 0 && r.quick != nil && r.quick.Quick(ready[0].Entries) &&
-		r.applyq.claim() {
+	isFree := on == onPeer || on == onLog && r.storing.Load() == 0
+	if isFree && len(ready) == 1 && r.quick != nil && r.quick.Quick(ready[0].Entries) && r.applyq.claim() {
 		own = ready[0]
 		ready[0] = nil
 		return own

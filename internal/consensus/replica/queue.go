@@ -13,6 +13,7 @@ type queue struct {
 	mu      sync.Mutex
 	cond    *sync.Cond
 	items   []*pb.Message
+	later   *pb.Message // follows the items, but does not wake the consumer; see putLater
 	tasks   []func()
 	nudged  bool
 	closed  bool
@@ -28,11 +29,27 @@ func newQueue() *queue {
 
 func (q *queue) put(m *pb.Message) {
 	q.mu.Lock()
+	q.includeLaterLocked()
 	q.items = append(q.items, m)
 	wake := !q.busy
 	q.mu.Unlock()
 	if wake {
 		q.cond.Signal()
+	}
+}
+
+// putLater queues a message that the consumer takes along with its next work. If the last message in the queue is
+// of the same kind, m replaces it.
+func (q *queue) putLater(m *pb.Message) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.later = m
+}
+
+func (q *queue) includeLaterLocked() {
+	if q.later != nil {
+		q.items = append(q.items, q.later)
+		q.later = nil
 	}
 }
 
@@ -94,6 +111,7 @@ func (q *queue) take(spent []*pb.Message, wait bool) (items []*pb.Message, tasks
 	if q.closed {
 		return nil, nil, false
 	}
+	q.includeLaterLocked()
 	items, q.items = q.items, spent[:0]
 	tasks, q.tasks = q.tasks, nil
 	return items, tasks, true

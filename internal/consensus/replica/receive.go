@@ -16,6 +16,15 @@ import (
 // message was dropped, either because a limit is reached or because the message is invalid. Receive never waits
 // for raft or for another member. It waits for the disk only to spool a proposal (overflow.go).
 func (r *Replica) Receive(m *pb.Message) bool {
+	queued := r.QueueMessage(m)
+	if queued {
+		r.inbox.signal()
+	}
+	return queued
+}
+
+// QueueMessage is like Receive, but raft may not see the message until Process is called.
+func (r *Replica) QueueMessage(m *pb.Message) bool {
 	if err := r.checkMessage(m); err != nil {
 		r.log.Warn("rejected a raft message", zap.Stringer("type", m.GetType()),
 			zap.Stringer("from", base.MemberID(m.GetFrom())), zap.Error(err))
@@ -146,6 +155,7 @@ func (r *Replica) receive(msgs []*pb.Message) {
 			// Strip the term, because raft panics when it forwards a request that has one.
 			r.step(&pb.Message{Type: m.Type, From: m.From, To: m.To})
 		default:
+			r.notices.note(m, r.commit.Load())
 			r.step(m)
 		}
 	}

@@ -37,6 +37,8 @@ type Replica struct {
 	rn            *raft.RawNode
 	in            batch         // content of the inbox, taken by this pass
 	committed     []*pb.Message // committed in this pass
+	read          readResult    // the last read index of this pass
+	notices       commitNotices
 	held          []*Proposal   // proposals that wait for a leader or for space
 	logSpace      logSpace      // what this pass may still add to the log
 	space         machineSpace  // what this pass may still add to the machine
@@ -65,8 +67,7 @@ type Replica struct {
 	aloneFrom uint64 // commit index when the configuration last changed
 	reported  uint64 // applied index at the last call of Config.Advanced
 
-	// Used only by the goroutine that applies: the apply goroutine, or the log goroutine while it
-	// has claimed applyq.
+	// Used only by the goroutine that applies: the apply goroutine, or another one that has claimed applyq.
 	lastApplied   applied
 	quick         QuickMachine  // cfg.Machine if it implements this, else nil
 	spaceReporter SpaceReporter // cfg.Machine if it implements this, else nil
@@ -88,7 +89,7 @@ type Replica struct {
 	storing  atomic.Int32 // batches of entries queued for the log
 	viaLog   atomic.Int32 // batches that pass through the log goroutine before they are applied
 
-	unsubmitted atomic.Bool // Queue was called after the last Submit
+	unsubmitted atomic.Bool // something was queued after the last Submit
 
 	appliedBytes atomic.Int64 // bytes of all entries applied since the start
 
@@ -233,7 +234,14 @@ func (r *Replica) Queue(p *Proposal) error {
 // to Machine.ReadIndex. It may never arrive if there is no leader or a message is lost, so the caller
 // should retry with a new id.
 func (r *Replica) ReadIndex(id uint64) {
-	r.inbox.put(func(m *batch) { m.reads = append(m.reads, id) })
+	r.inbox.putRead(id)
+	r.inbox.signal()
+}
+
+// QueueReadIndex is like ReadIndex, but raft may not see the request until Submit is called.
+func (r *Replica) QueueReadIndex(id uint64) {
+	r.inbox.putRead(id)
+	r.unsubmitted.Store(true)
 }
 
 // Do schedules f to run soon, on any goroutine, with the raft lock held. f must not block or retain rn.

@@ -57,10 +57,6 @@ func (r *Replica) watchDisk(now time.Time) {
 	} else {
 		r.log.Info("the disk of the raft log is responding again")
 	}
-	r.reportStall(stalled)
-}
-
-func (r *Replica) reportStall(stalled bool) {
 	if r.cfg.Hooks.DiskStalled != nil {
 		r.cfg.Hooks.DiskStalled(stalled)
 	}

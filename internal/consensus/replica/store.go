@@ -86,29 +86,10 @@ func (r *Replica) storeRun(w *logWriter, msgs []*pb.Message, flush bool) error {
 	if !r.reply(msgs) && !worked {
 		return nil
 	}
-	return r.processOnLog()
-}
-
-// processOnLog runs a pass on the log goroutine after a write. If the pass hands it committed entries,
-// it applies them and runs another pass.
-func (r *Replica) processOnLog() error {
-	for {
-		if !r.raftMu.TryLock() {
-			r.inbox.signal()
-			return nil
-		}
-		own := r.processInbox(true)
-		r.raftMu.Unlock()
-		if own == nil {
-			return nil
-		}
-		if !r.applyOnLog(own) {
-			return ErrStopped
-		}
-		if !r.reply([]*pb.Message{own}) {
-			return nil
-		}
+	if !r.process(onLog) {
+		return ErrStopped
 	}
+	return nil
 }
 
 // OnLog runs f on the log goroutine and returns f's error. f runs after everything queued before it, and after
@@ -185,13 +166,6 @@ func (w *logWriter) add(ents []*pb.Entry) {
 	w.ents = append(w.ents, ents...)
 }
 
-// acknowledge delivers the responses attached to msgs, and has raft process those addressed to this member.
-func (r *Replica) acknowledge(msgs []*pb.Message) {
-	if r.reply(msgs) {
-		r.processOrWake()
-	}
-}
-
 // reply delivers the responses attached to msgs. Responses for the local raft node go to the inbox, and the
 // others are sent to their members. It reports whether there were any local responses.
 func (r *Replica) reply(msgs []*pb.Message) bool {
@@ -207,6 +181,7 @@ func (r *Replica) reply(msgs []*pb.Message) bool {
 	}
 	if len(out) > 0 {
 		r.cfg.Transport.Send(out)
+		r.cfg.Transport.Flush()
 	}
 	if len(own) == 0 {
 		return false

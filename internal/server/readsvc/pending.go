@@ -9,10 +9,12 @@ import (
 	"sync"
 	"time"
 
+	"keelson/internal/base"
 	"keelson/internal/base/errs"
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/base/memory"
 	"keelson/internal/base/wire"
+	"keelson/internal/consensus/readindex"
 	"keelson/internal/server/caller"
 )
 
@@ -111,13 +113,42 @@ func (s *Service) Run() {
 		}
 		p.left = passBytes
 		for _, round := range s.cfg.Rounds.TakeEnded() {
-			for _, id := range round.IDs {
-				if rd := s.pending.take(id); rd != nil {
-					s.resume(rd, round.Err, &p)
-				}
-			}
+			s.resumeAll(round, &p)
 		}
 		p.batch.Flush()
+	}
+}
+
+// maxServed is the largest round whose reads Serve handles itself. For more reads, waking Run costs little in
+// comparison, and lets the caller get on with its own work.
+const maxServed = 8
+
+// Serve delivers the index of a read-index request. If that ends a round with a few pending reads, Serve responds to
+// them before it returns, instead of waking Run. A read may wait for the disk, so only one caller at a time does this.
+func (s *Service) Serve(id uint64, index base.Index) {
+	p := &s.served
+	if !p.TryLock() {
+		s.cfg.Rounds.Deliver(id, index)
+		return
+	}
+	defer p.Unlock()
+	p.left = passBytes
+	s.resumeAll(readindex.Ended{IDs: s.cfg.Rounds.DeliverAndTake(id, index, maxServed)}, &p.pass)
+	p.batch.Flush()
+}
+
+// sharedPass is the pass of Serve.
+type sharedPass struct {
+	sync.Mutex
+	pass
+}
+
+// resumeAll serves those reads of a round that are still pending.
+func (s *Service) resumeAll(round readindex.Ended, in *pass) {
+	for _, id := range round.IDs {
+		if rd := s.pending.take(id); rd != nil {
+			s.resume(rd, round.Err, in)
+		}
 	}
 }
 

@@ -75,6 +75,7 @@ type Service struct {
 	cfg     Config
 	cold    coldReads
 	pending pendingReads
+	served  sharedPass
 	sources atomic.Int64 // views that are held for sources
 	warned  atomic.Int64 // when a timed-out read was last logged, in Unix nanoseconds
 }
