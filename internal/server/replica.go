@@ -4,7 +4,6 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"keelson/internal/base"
-	"keelson/internal/base/wire"
 	"keelson/internal/consensus/replica"
 	"keelson/internal/state"
 )
@@ -15,9 +14,8 @@ const (
 	quickBytes   = 64 << 10
 )
 
-// Quick reports whether a batch consists of a few small entries of kinds that take microseconds to apply.
-// Range deletes are not quick, because they may take seconds. A transaction that contains a range delete may still
-// count as quick, which delays the next write once.
+// Quick reports whether a batch consists of a few small entries that take microseconds to apply. Deleting
+// a range may take seconds, so it is not quick, whether on its own or in a transaction.
 func (a *Applier) Quick(ents []*pb.Entry) bool {
 	if len(ents) > quickEntries {
 		return false
@@ -25,11 +23,11 @@ func (a *Applier) Quick(ents []*pb.Entry) bool {
 	bytes := 0
 	for _, e := range ents {
 		bytes += len(e.Data)
-		if !state.RulesOf(wire.FirstKind(e.Data)).Quick {
+		if bytes > quickBytes || !state.IsQuick(e.Data) {
 			return false
 		}
 	}
-	return bytes <= quickBytes
+	return true
 }
 
 var _ replica.QuickMachine = (*Applier)(nil)

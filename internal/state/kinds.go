@@ -17,7 +17,7 @@ type Rules struct {
 
 	// These fields are used by every member before it applies the request.
 
-	Quick   bool                              // usually takes microseconds
+	Quick   func(body []byte) bool            // reports whether the request usually takes microseconds
 	Stores  bool                              // the revision log stores the content of the request
 	Deletes func(body []byte) []base.KeyRange // returns the ranges that may be deleted; each key needs a tombstone
 
@@ -33,20 +33,29 @@ type Rules struct {
 	run            func(*apply) error // applies the request; a rejection is an *errs.Error
 }
 
+func always([]byte) bool { return true }
+
+// IsQuick reports whether the entry with the given data usually takes only microseconds to apply.
+func IsQuick(data []byte) bool {
+	kind, body := wire.FirstRequest(data)
+	quick := RulesOf(kind).Quick
+	return quick != nil && quick(body)
+}
+
 // kinds has a row for each kind of request in package wire.
 var kinds = [...]*Rules{
 	wire.KindRange: {stopsOnCorrupt: true, run: (*apply).readRange},
 	wire.KindPut: {
-		Quick: true, Stores: true,
+		Quick: always, Stores: true,
 		decode: (*apply).decodePut, cost: (*apply).putCost, stopsOnCorrupt: true,
 		may: (*apply).mayPutIt, run: (*apply).put,
 	},
 	wire.KindDeleteRange: {
-		Deletes: deletedByRange,
-		decode:  (*apply).decodeDelete, stopsOnCorrupt: true, may: (*apply).mayDeleteIt, run: (*apply).deleteRange,
+		Quick: wire.DeletesOneKey, Deletes: deletedByRange,
+		decode: (*apply).decodeDelete, stopsOnCorrupt: true, may: (*apply).mayDeleteIt, run: (*apply).deleteRange,
 	},
 	wire.KindTxn: {
-		Quick: true, Stores: true, Deletes: deletedByTxn,
+		Quick: wire.IsPointTxn, Stores: true, Deletes: deletedByTxn,
 		decode: (*apply).decodeTxn, cost: (*apply).txnCost, stopsOnCorrupt: true,
 		may: (*apply).mayTxnIt, run: (*apply).txn,
 	},
@@ -54,7 +63,7 @@ var kinds = [...]*Rules{
 
 	wire.KindLeaseGrant: {
 		NeedsUser:      true,
-		Quick:          true,
+		Quick:          always,
 		cost:           (*apply).leaseCost,
 		stopsOnCorrupt: true,
 		run:            (*apply).leaseGrant,

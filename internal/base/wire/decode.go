@@ -158,6 +158,31 @@ func FirstKey(raw []byte, isTxn bool) []byte {
 	return sub(sub(raw, compare), comparedKey)
 }
 
+// DeletesOneKey reports whether an encoded DeleteRangeRequest has no range end. It does not allocate.
+func DeletesOneKey(raw []byte) bool {
+	const rangeEnd = 2
+	return len(sub(raw, rangeEnd)) == 0
+}
+
+// IsPointTxn reports whether an encoded TxnRequest compares and deletes only single keys, and has no nested
+// transaction. It may read ranges. IsPointTxn does not allocate.
+func IsPointTxn(raw []byte) bool {
+	const compare, comparedEnd, deleteOp, txnOp = 1, 64, 3, 4 // numbers of fields
+	r := reader{b: raw}
+	for r.next() {
+		switch {
+		case r.tag&7 != typeBytes:
+		case r.tag>>3 == compare:
+			if len(sub(r.sub, comparedEnd)) > 0 {
+				return false
+			}
+		case sub(r.sub, txnOp) != nil, !DeletesOneKey(sub(r.sub, deleteOp)):
+			return false
+		}
+	}
+	return r.err == nil
+}
+
 // sub returns the length-delimited field with the given number, or nil if the message has no such field.
 func sub(b []byte, num int) []byte {
 	r := reader{b: b}

@@ -123,11 +123,12 @@ func (h *RequestHeader) merge(b []byte) error {
 	return r.err
 }
 
-// FirstKind returns the kind that the first field of an encoded InternalRaftRequest stands for, or 0 if
+// FirstRequest returns the kind and the body of the first field of an encoded InternalRaftRequest. The kind is 0 if
 // that field is not a request.
-func FirstKind(b []byte) Kind {
+func FirstRequest(b []byte) (Kind, []byte) {
 	if len(b) == 0 || b[0]&7 != typeBytes || b[0] >= 0x80 || !Kind(b[0]>>3).Known() {
-		return 0
+		return 0, nil
 	}
-	return Kind(b[0] >> 3)
+	kind := Kind(b[0] >> 3)
+	return kind, sub(b, int(kind))
 }
