@@ -313,7 +313,8 @@ func (m *Member) build(newGenerationID func() base.GenerationID) (err error) {
 	m.peers = m.newPeers()
 	m.verifier = &peerapi.Verifier{
 		Panics:  m.out.Metrics.Guard,
-		Members: m.r.machine.Members, HTTP: m.peers.RoundTripper(), Clock: m.out.Clock, Logger: m.out.Logger,
+		HTTP:    m.peers.PeriodicRoundTripper(), // Most callbacks are for the periodic requests for digests.
+		Members: m.r.machine.Members, Clock: m.out.Clock, Logger: m.out.Logger,
 	}
 	m.fetchRecordsFrom(m.peers)
 	m.Server = server.New(server.Config{

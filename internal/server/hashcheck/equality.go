@@ -71,12 +71,14 @@ func (c *Checker) RunDigests() {
 		return
 	}
 	t := c.cfg.Clock.NewTicker(c.cfg.DigestInterval)
-	defer t.Stop()
+	defer func() { t.Stop() }()
 	ready := c.cfg.Ready
 	for {
 		select {
 		case <-ready:
-			ready = nil
+			// Counting from here also keeps the comparisons from coinciding with the probes, whose connections they use.
+			t.Stop()
+			ready, t = nil, c.cfg.Clock.NewTicker(c.cfg.DigestInterval)
 		case <-t.C():
 		case <-c.cfg.Life.Done():
 			return
