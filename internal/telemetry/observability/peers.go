@@ -1,19 +1,45 @@
 package observability
 
 import (
+	"sync"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"keelson/internal/base"
 )
 
 // PeerHooks implements the metrics interface of package rafthttp.
 type PeerHooks struct {
-	m     *Metrics
-	local string
+	m              *Metrics
+	local          string
+	sent, received *memberCounters
 }
 
 // PeerHooks returns the hooks of m for the local member with the given ID.
-func (m *Metrics) PeerHooks(local base.MemberID) PeerHooks { return PeerHooks{m, local.String()} }
+func (m *Metrics) PeerHooks(local base.MemberID) PeerHooks {
+	return PeerHooks{
+		m: m, local: local.String(),
+		sent:     &memberCounters{vec: m.Network.PeerSentBytes},
+		received: &memberCounters{vec: m.Network.PeerReceivedBytes},
+	}
+}
+
+// memberCounters remembers the counters of a vector whose label is a member ID. They are updated for every message,
+// and looking up a label would cost several times as much as the update. It has no more entries than the vector.
+type memberCounters struct {
+	vec  *prometheus.CounterVec
+	byID sync.Map // from base.MemberID to prometheus.Counter
+}
+
+func (c *memberCounters) add(id base.MemberID, n int) {
+	counter, ok := c.byID.Load(id)
+	if !ok {
+		counter = c.vec.WithLabelValues(id.String())
+		c.byID.Store(id, counter)
+	}
+	counter.(prometheus.Counter).Add(float64(n))
+}
 
 // PeerActive records whether a peer is active.
 func (h PeerHooks) PeerActive(peer base.MemberID, active bool) {
@@ -36,7 +62,7 @@ func (h PeerHooks) KnownPeers(now, gone []base.MemberID) {
 
 // BytesSent counts bytes written to a peer.
 func (h PeerHooks) BytesSent(to base.MemberID, n int) {
-	h.m.Network.PeerSentBytes.WithLabelValues(to.String()).Add(float64(n))
+	h.sent.add(to, n)
 }
 
 // SendFailed counts a message that could not be sent.
@@ -46,7 +72,7 @@ func (h PeerHooks) SendFailed(to base.MemberID) {
 
 // BytesReceived counts bytes read from a peer. The ID is 0 if the sender is unknown.
 func (h PeerHooks) BytesReceived(from base.MemberID, n int) {
-	h.m.Network.PeerReceivedBytes.WithLabelValues(from.String()).Add(float64(n))
+	h.received.add(from, n)
 }
 
 // ReceiveFailed counts a received message that could not be used.
