@@ -53,9 +53,8 @@ type Log interface {
 type Machine interface {
 	// Apply applies committed entries in log order. It runs on one goroutine at a time: the apply
 	// goroutine or, for a QuickMachine, the log goroutine or a caller of Process. It must therefore not wait for the
-	// log or for other members. It passes
-	// each configuration change to the conf function exactly once, in order, passing nil for an invalid change.
-	// The entries' bytes are immutable and may be kept. An error stops the replica.
+	// log or for other members. It passes each configuration change to the conf function exactly once, in order,
+	// passing nil for an invalid change. The entries' bytes are immutable and may be kept. An error stops the replica.
 	Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState) error
 	// Background does a small slice of work, well under a millisecond, on the apply goroutine. It
 	// reports whether there is more. An error stops the replica.
