@@ -41,19 +41,11 @@ type bench struct {
 func run(ctx context.Context, dir, bin string, keys, size int) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Minute)
 	defer cancel()
-	var err error
-	b := &bench{keys: keys, size: size}
-	if b.m, err = proc.New(bin, dir); err != nil {
+	b, err := start(ctx, dir, bin, keys, size)
+	if err != nil {
 		return err
 	}
-	if _, err := b.m.Start(ctx); err != nil {
-		return err
-	}
-	defer b.m.Kill()
-	if b.c, err = proc.Dial(b.m.ClientURL); err != nil {
-		return err
-	}
-	defer b.c.Close()
+	defer b.close()
 	steps := []func(context.Context) error{b.fill, b.memory, b.lists, b.restart, b.memory, b.compaction, b.du}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
