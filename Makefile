@@ -64,7 +64,7 @@ sim: ## Simulate clusters with new seeds for TIME, or replay one seed exactly [T
 	go test -tags replay -overlay bin/replay/overlay.json -count=1 -v -timeout 0 -run '^TestSim$$' ./test/sim \
 	  $(if $(SEED),-sim.seed $(SEED),-sim.time $(TIME) -sim.first $$(date +%s)) $(ARGS)
 
-bench: build ## Compare Keelson with etcd in eight minutes, or run another benchmark [NAME=compare ARGS=...]
+bench: build ## Compare Keelson with etcd in seven minutes, or run another benchmark [NAME=compare ARGS=...]
 	cd bench && go run . $(or $(NAME),standard) $(ARGS)
 
 generate: ## Regenerate committed files [NAME=proto, kubetypes, console, chart or manifest]

@@ -15,6 +15,7 @@ import (
 	"keelson/bench/internal/memory"
 	"keelson/bench/internal/million"
 	"keelson/bench/internal/restore"
+	"keelson/bench/internal/serial"
 	"keelson/bench/internal/snapshot"
 	"keelson/bench/internal/standard"
 )
@@ -23,7 +24,9 @@ var benchmarks = []struct {
 	name, summary string
 	main          func()
 }{
-	{"standard", "Keelson and etcd with three members and mutual TLS; about eight minutes", standard.Main},
+	{"standard", "Keelson and etcd with three members and mutual TLS; about seven minutes", standard.Main},
+	{"publish", "rewrite the results page, the chart and the README's table from a standard run", standard.Publish},
+	{"serial", "the work per write that more cores cannot share, and memory per million keys", serial.Main},
 	{"compare", "Keelson and etcd with large stores, lists and many watchers; about an hour", compare.Main},
 	{"million", "startup time, memory and list cost with a million keys", million.Main},
 	{"big", "ten million keys and 20 GB of values; needs 30 GB of disk space", big.Main},

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"keelson/bench/internal/lean"
 	"keelson/bench/internal/load"
 	"keelson/bench/internal/proc"
 )
@@ -15,18 +14,6 @@ func threeStage(o *options) stage {
 	const keys, size = 10_000, 256
 	n := pick(o.clients > 0, o.clients, 1000)
 	goals := []goal{{of: cpu, bound: 1. / 3}, {of: rate, bound: 2}}
-	put := func(name string, next func(s *system) func(int, []byte) (lean.Method, int, []byte, bool)) work {
-		return work{name: fmt.Sprintf("%s-%d-clients", name, n), run: func(ctx context.Context, s *system) (turn, error) {
-			l := s.closed(n)
-			l.Next = next(s)
-			return s.loaded(ctx, l)
-		}}
-	}
-	all := put(
-		"put-all-members",
-		func(s *system) func(int, []byte) (lean.Method, int, []byte, bool) { return s.nextPut(keys, size) },
-	)
-	all.goals = goals
 	return stage{
 		name: "three", members: 3,
 		fill: func(ctx context.Context, s *system) error {
@@ -47,8 +34,6 @@ func threeStage(o *options) stage {
 					return s.loaded(ctx, l)
 				},
 			},
-			all,
-			getWork(fmt.Sprintf("get-linearizable-all-members-%d-clients", n), n, keys, false),
 			{name: "fail-over", per: "kill of the leader", oneClient: true, run: failOver},
 		},
 	}

@@ -6,7 +6,7 @@
 // that background work is charged to the system that caused it and does not disturb the next one.
 //
 // rows.go lists the stages and rows, and requests.go, json.go, auth.go and idle.go implement their loads. measure.go
-// runs the turns. results.go defines the JSON file of a run, and tables.go presents it.
+// runs the turns. results.go defines the JSON file of a run, and tables.go, chart.go and publish.go present it.
 package standard
 
 import (
@@ -38,12 +38,13 @@ const (
 type Plan struct {
 	Members    int           `json:"members"`
 	Rounds     int           `json:"rounds"`
-	Turn       time.Duration `json:"turnNanoseconds"`   // for back-to-back requests; paced rows take twice as long
+	Turn       time.Duration `json:"turnNanoseconds"`   // doubled for paced rows and for hundreds of clients
 	Settle     time.Duration `json:"settleNanoseconds"` // how long a cluster must be quiet before its turn ends
 	SyncDelay  time.Duration `json:"syncDelayNanoseconds"`
 	Keys       int           `json:"keys"`
 	Conns      int           `json:"connections"` // the most that the clients of a row share
 	Kubernetes kube.Size     `json:"kubernetes"`
+	Periods    int           `json:"kubernetesPeriodsPerTurn"`
 	IdleKeys   int           `json:"idleKeys"`
 	IdleAfter  time.Duration `json:"idleAfterNanoseconds"`
 	Only       string        `json:"only,omitempty"`
@@ -51,12 +52,13 @@ type Plan struct {
 
 var defaultPlan = Plan{
 	Members: 3,
-	Rounds:  8,
+	Rounds:  6,
 	Turn:    250 * time.Millisecond,
 	// etcd commits its database up to 100 ms after a write.
 	Settle:    110 * time.Millisecond,
 	Keys:      10_000,
 	Conns:     100,
+	Periods:   2,
 	IdleKeys:  50_000,
 	IdleAfter: time.Minute,
 }
@@ -128,7 +130,10 @@ func (o *options) run(ctx context.Context, dir string) error {
 		return errors.Join(runErr, err)
 	}
 	fmt.Printf("\nThe run took %s. Its results are in %s.\n", time.Duration(res.Seconds)*time.Second, o.out)
-	return runErr
+	if runErr != nil || !o.publish {
+		return runErr
+	}
+	return res.publish(repoRoot)
 }
 
 // bench is one run.

@@ -163,7 +163,12 @@ func (b *bench) newSession(r row, c *cluster) *session {
 }
 
 // measureRow measures one row with the first member of each cluster as its leader. The bare cluster is the floor.
-func (b *bench) measureRow(ctx context.Context, r row, clusters []*cluster, bare *cluster) (map[string]*Figures, error) {
+func (b *bench) measureRow(
+	ctx context.Context,
+	r row,
+	clusters []*cluster,
+	bare *cluster,
+) (map[string]*Figures, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(b.Rounds+1)*stuckLimit)
 	defer cancel()
 	for _, c := range clusters {
@@ -257,8 +262,10 @@ func (b *bench) connect(ctx context.Context, s *session, system string) (turnFun
 	op, err := operation(ctx, s)
 	burst := load.Burst{Clients: s.row.clients, Length: b.Turn}
 	if s.row.paced {
-		burst.Length *= 2
 		burst.Interval = pacedInterval
+	}
+	if s.row.paced || s.row.clients > 100 {
+		burst.Length *= 2 // otherwise a client would send only a few requests
 	}
 	return func(ctx context.Context, took *load.Histogram) error { return burst.Run(ctx, op, took) }, err
 }

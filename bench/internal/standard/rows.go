@@ -140,7 +140,7 @@ func stages() []stage {
 	}
 }
 
-// kubernetes creates the objects of the Kubernetes load, and returns turns of two periods. The small requests are the
+// kubernetes creates the objects of the Kubernetes load, and returns its turns. The small requests are the
 // operations, so their CPU time includes a share of the lists, watches and compactions.
 func kubernetes(ctx context.Context, s *session) (turnFunc, error) {
 	w, err := kube.Connect(s.members, s.plan.Kubernetes)
@@ -152,7 +152,7 @@ func kubernetes(ctx context.Context, s *session) (turnFunc, error) {
 		return nil, err
 	}
 	return func(ctx context.Context, took *load.Histogram) error {
-		res, err := w.Run(ctx, 2)
+		res, err := w.Run(ctx, s.plan.Periods)
 		if err != nil {
 			return err
 		}

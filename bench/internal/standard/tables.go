@@ -180,3 +180,26 @@ func (res *Results) summary() string {
 	}
 	return strings.Join(parts, "\n")
 }
+
+func percent(x float64) string { return fmt.Sprintf("%.0f%%", 100*x) }
+
+// shortTable compares the main figures with etcd's, for readers who do not need the details.
+func shortTable(rows []Row) string {
+	times := func(r Row, of figure) string {
+		if r.ratio(of, keelson) == 0 {
+			return number(0)
+		}
+		return number(r.ratio(of, keelson)) + "×"
+	}
+	return table(rows, titleColumn,
+		column{"Server CPU time", func(r Row) string { return percent(r.ratio(cpu, keelson)) }},
+		column{"Throughput", func(r Row) string {
+			if r.Paced {
+				return "fixed rate"
+			}
+			return times(r, rate)
+		}},
+		column{"Median latency", func(r Row) string { return times(r, p50) }},
+		column{"p99 latency", func(r Row) string { return times(r, p99) }},
+	)
+}
