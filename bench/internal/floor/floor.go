@@ -1,4 +1,4 @@
-// Package floor measures what the machine needs for a replicated put or a linearizable get, whatever the server.
+// Package floor measures what a minimal Go program needs for a replicated put or a linearizable get.
 //
 // Three processes exchange fixed-size messages over mutual TLS, write them to a file and sync it. They have no HTTP/2,
 // protobuf, raft or store, and no goroutine hands work to another. For a put, the leader sends the message to both
