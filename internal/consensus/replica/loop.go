@@ -18,6 +18,7 @@ func (r *Replica) loop() {
 	r.raftMu.Lock()
 	r.firstPass()
 	r.raftMu.Unlock()
+	r.started.Store(true)
 	r.cfg.Transport.Flush()
 	for {
 		tick := false

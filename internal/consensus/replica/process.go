@@ -43,7 +43,7 @@ const (
 // followUp is work that a pass leaves to its own goroutine, to be done after the raft lock has been released.
 type followUp struct {
 	apply *pb.Message // committed entries, for which the goroutine has claimed applyq; may be nil
-	read  readResult
+	read  readResult  // if valid, Stop waits until the goroutine has served the reads and called wg.Done
 }
 
 // readResult is raft's response to a request for a read index. The zero value stands for no response.
@@ -55,7 +55,15 @@ type readResult struct {
 
 // Process lets raft handle the messages that were queued with QueueMessage. It may also apply a few entries or serve a
 // few reads, so it blocks if they do; see Transport.RelieveReaders. The caller must not hold any lock.
-func (r *Replica) Process() { r.process(onPeer) }
+//
+// Before Start, the messages stay queued, because the member may still decide not to take part in the cluster.
+func (r *Replica) Process() {
+	if !r.started.Load() {
+		r.inbox.signal()
+		return
+	}
+	r.process(onPeer)
+}
 
 // process runs a pass if the raft lock is free, and otherwise wakes the loop. If the pass leaves entries to apply,
 // process applies them and runs another pass. It returns false if applying has failed.
@@ -70,6 +78,7 @@ func (r *Replica) process(on runner) bool {
 		r.cfg.Transport.Flush()
 		if next.read.valid {
 			r.quick.ServeReads(next.read.id, next.read.index)
+			r.wg.Done()
 		}
 		if next.apply == nil {
 			return true
@@ -136,7 +145,8 @@ func (r *Replica) processInbox(on runner) (next followUp) {
 	next.apply = r.queueCommitted(on)
 	r.updateAlone()
 	// Reads and entries must not wait for each other, so the goroutine takes on only one of the two.
-	if on == onPeer && next.apply == nil && r.quick != nil {
+	if on == onPeer && next.apply == nil && r.quick != nil && r.read.valid {
+		r.wg.Add(1) // Stop cannot have returned, because the loop needs the raft lock to exit
 		next.read, r.read = r.read, readResult{}
 	}
 	r.read.deliver(r.cfg.Machine)

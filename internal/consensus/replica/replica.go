@@ -89,6 +89,7 @@ type Replica struct {
 	storing  atomic.Int32 // batches of entries queued for the log
 	viaLog   atomic.Int32 // batches that pass through the log goroutine before they are applied
 
+	started     atomic.Bool // the loop has run its first pass
 	unsubmitted atomic.Bool // something was queued after the last Submit
 
 	appliedBytes atomic.Int64 // bytes of all entries applied since the start
@@ -187,8 +188,8 @@ func (r *Replica) spawn(name string, f func()) {
 	})
 }
 
-// Stop ends the goroutines and waits for them. Proposals that still wait are
-// rejected with ErrStopped. It may be called more than once.
+// Stop ends the goroutines and waits for them, and for callers of Process that are using the machine. Proposals that
+// still wait are rejected with ErrStopped. It may be called more than once.
 func (r *Replica) Stop() {
 	r.halt()
 	r.wg.Wait()
