@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,6 +21,8 @@ type cluster struct {
 	t     *testing.T
 	nodes []*node
 	first int // number of initial members
+
+	delivered atomic.Int64 // number of messages
 
 	mu     sync.Mutex
 	cut    map[base.MemberID]bool
@@ -95,8 +98,15 @@ func (c *cluster) deliver(from base.MemberID, ms []*pb.Message) {
 		if m.GetType() == pb.MsgSnap {
 			c.t.Error("a snapshot was given to the transport")
 		}
-		if c.open(from, m) {
-			c.nodes[m.GetTo()-1].Receive(m)
+		if !c.open(from, m) {
+			continue
+		}
+		// Messages alternate between the two ways in which a transport can hand them over.
+		to, n := c.nodes[m.GetTo()-1], c.delivered.Add(1)
+		if n%2 == 0 {
+			to.Receive(m)
+		} else if to.QueueMessage(m) {
+			go to.Process() // this goroutine may hold the sender's raft lock
 		}
 	}
 }

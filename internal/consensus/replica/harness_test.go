@@ -168,6 +168,7 @@ func (m *memMachine) leave(space int64) {
 	m.space = space + 1
 }
 
+// ServeReads implements QuickMachine.
 func (m *memMachine) ServeReads(id uint64, index base.Index) { m.ReadIndex(id, index) }
 
 // Quick lets either goroutine apply every other entry.
@@ -310,13 +311,23 @@ type node struct {
 	log     *memLog
 	machine *memMachine
 	clock   *fakeclock.Clock
+	link    *transport
 }
 
-type transport func([]*pb.Message)
+// transport is a Transport that passes messages to a function at once, and records the other calls.
+type transport struct {
+	send      func([]*pb.Message)
+	unflushed atomic.Bool  // Send was called after the last Flush
+	relieved  atomic.Int64 // number of calls to RelieveReaders
+}
 
-func (f transport) Send(ms []*pb.Message) { f(ms) }
-func (transport) Flush()                  {}
-func (transport) RelieveReaders()         {}
+func (tr *transport) Send(ms []*pb.Message) {
+	tr.unflushed.Store(true)
+	tr.send(ms)
+}
+
+func (tr *transport) Flush()          { tr.unflushed.Store(false) }
+func (tr *transport) RelieveReaders() { tr.relieved.Add(1) }
 
 func newNode(t *testing.T, id base.MemberID, send func([]*pb.Message), adjust func(*Config)) *node {
 	t.Helper()
@@ -339,8 +350,9 @@ func (n *node) build(t *testing.T, send func([]*pb.Message), adjust func(*Config
 		}
 		send(ms)
 	}
+	n.link = &transport{send: promised}
 	cfg := Config{
-		ID: n.id, Log: log, Machine: n.machine, Transport: transport(promised), Clock: n.clock, Logger: zap.NewNop(),
+		ID: n.id, Log: log, Machine: n.machine, Transport: n.link, Clock: n.clock, Logger: zap.NewNop(),
 		Tick: 100 * time.Millisecond, ElectionTicks: 10, HeartbeatTicks: 1, PreVote: true,
 	}
 	if adjust != nil {
