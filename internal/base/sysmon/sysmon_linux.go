@@ -31,14 +31,36 @@ func Relax() {
 		return
 	}
 	normalSlack.Store(normal)
-	restoreSlack() // the threads that the next step creates inherit this thread's slack
-	onEachThread(restoreSlack)
+	// The first call of LockOSThread starts the runtime's template thread, which inherits this thread's slack and
+	// passes it on to the threads that it creates.
+	restoreSlack()
+	runtime.LockOSThread()
+	runtime.UnlockOSThread()
+	for range maxRounds {
+		if onEachThread(restoreSlack) {
+			return
+		}
+		// A thread that looks for work sleeps for some microseconds now and then. The relaxed slack makes that a
+		// millisecond, so the thread can miss its turn. The pause is a system call because a Go timer would occupy
+		// one of the other threads.
+		pause := syscall.NsecToTimespec(int64(2 * relaxedSlack))
+		_ = syscall.Nanosleep(&pause, nil) // a shorter pause costs another round at worst
+	}
 }
 
-// onEachThread runs f on as many different threads as the process has. The runtime uses its idle threads for that
-// before it creates new ones.
-func onEachThread(f func()) {
-	threads, _ := runtime.ThreadCreateProfile(nil)
+// maxRounds limits how often Relax visits the threads. BlockingSyscall corrects a thread that Relax has missed.
+const maxRounds = 8
+
+// goroutineThreads returns the number of threads other than the monitor thread and the template thread.
+func goroutineThreads() int {
+	all, _ := runtime.ThreadCreateProfile(nil)
+	return all - 2
+}
+
+// onEachThread runs f on as many different threads as the process has for goroutines. It returns false if the runtime
+// has created another thread meanwhile, in which case f has not run on all of them.
+func onEachThread(f func()) (complete bool) {
+	threads := goroutineThreads()
 	var arrived, finished sync.WaitGroup
 	arrived.Add(threads)
 	for range threads {
@@ -51,6 +73,7 @@ func onEachThread(f func()) {
 		})
 	}
 	finished.Wait()
+	return goroutineThreads() == threads
 }
 
 // slack returns the timer slack of the calling thread in nanoseconds, or 0 if it is unknown.
