@@ -15,6 +15,7 @@ import (
 // deadlines and Close work as usual, and its errors are those of package net.
 type descriptor struct {
 	net.Conn
+	network     string // for errors; LocalAddr is nil if the system could not report the address
 	raw         syscall.RawConn
 	read, write transfer
 	attempt     transfer // for TryWrite
@@ -73,11 +74,12 @@ func (t *transfer) writeRest(fd uintptr) (done bool) {
 // fromDescriptor returns nil unless c is a TCP or Unix socket.
 func fromDescriptor(c net.Conn) Nonblocking {
 	var socket syscall.Conn
+	var network string
 	switch c := c.(type) {
 	case *net.TCPConn:
-		socket = c
+		socket, network = c, "tcp"
 	case *net.UnixConn:
-		socket = c
+		socket, network = c, "unix"
 	default:
 		return nil
 	}
@@ -85,7 +87,7 @@ func fromDescriptor(c net.Conn) Nonblocking {
 	if err != nil {
 		return nil
 	}
-	d := &descriptor{Conn: c, raw: raw}
+	d := &descriptor{Conn: c, network: network, raw: raw}
 	d.readFunc, d.writeFunc = d.read.readOnce, d.write.writeRest
 	d.attemptFunc = func(fd uintptr) { d.attempt.writeRest(fd) }
 	return d
@@ -139,5 +141,5 @@ func (d *descriptor) opError(op string, poller, call error) error {
 	if wrapped, ok := errors.AsType[*net.OpError](poller); ok {
 		cause = wrapped.Err
 	}
-	return &net.OpError{Op: op, Net: d.LocalAddr().Network(), Source: d.LocalAddr(), Addr: d.RemoteAddr(), Err: cause}
+	return &net.OpError{Op: op, Net: d.network, Source: d.LocalAddr(), Addr: d.RemoteAddr(), Err: cause}
 }
