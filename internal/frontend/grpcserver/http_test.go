@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/test/bufconn"
 
 	"keelson/internal/testing/fakeclock"
@@ -164,12 +163,7 @@ func TestHTTPOverTLS(t *testing.T) {
 	pages.EnableHTTP2 = true
 	pages.StartTLS() // to get its certificate
 	defer pages.Close()
-	s := serverOf(t, Config{HTTP: testPages(), ConnInfo: func(c net.Conn) credentials.AuthInfo {
-		if tc, ok := c.(*tls.Conn); ok && tc.Handshake() == nil {
-			return credentials.TLSInfo{State: tc.ConnectionState()}
-		}
-		return nil
-	}})
+	s := serverOf(t, Config{HTTP: testPages(), ConnInfo: finishHandshake})
 	l := bufconn.Listen(64 << 10)
 	done := make(chan error, 1)
 	go func() {

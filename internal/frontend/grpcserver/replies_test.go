@@ -24,8 +24,13 @@ func (l smallSends) Accept() (net.Conn, error) {
 // TestFlushNeverWaits checks that Flush writes to a single connection without blocking. When the
 // send buffer is full, the messages wait, complete and in order.
 func TestFlushNeverWaits(t *testing.T) {
+	t.Run("plain", func(t *testing.T) { testFlushNeverWaits(t, false) })
+	t.Run("TLS", func(t *testing.T) { testFlushNeverWaits(t, true) })
+}
+
+func testFlushNeverWaits(t *testing.T, encrypted bool) {
 	const messages, size = 400, 3000
-	s := serverOf(t, Config{})
+	s := serverOf(t, Config{ConnInfo: finishHandshake})
 	opened := make(chan *Stream, 1)
 	s.HandleStream("/test.Inline/Push", func(st *Stream) (StreamHandler, error) {
 		opened <- st
@@ -35,8 +40,12 @@ func TestFlushNeverWaits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	l = smallSends{l}
+	if encrypted {
+		l = tlsListener(l)
+	}
 	served := make(chan error, 1)
-	go func() { served <- s.Serve(smallSends{l}) }()
+	go func() { served <- s.Serve(l) }()
 	t.Cleanup(func() {
 		s.Stop()
 		if err := <-served; err != nil && !errors.Is(err, grpc.ErrServerStopped) {
@@ -46,6 +55,9 @@ func TestFlushNeverWaits(t *testing.T) {
 	nc, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
+	}
+	if encrypted {
+		nc = tlsClient(nc)
 	}
 	c := rawOn(t, nc)
 	c.write([]byte(http2.ClientPreface))
