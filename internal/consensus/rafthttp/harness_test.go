@@ -58,8 +58,10 @@ func (r *recorder) Step(m *pb.Message) (ok bool) {
 	return ok
 }
 
+// Queue records a message like Step, so Process has nothing left to do.
 func (r *recorder) Queue(m *pb.Message) bool { return r.Step(m) }
-func (r *recorder) Process()                 {}
+
+func (*recorder) Process() {}
 
 func (r *recorder) IsRemoved(id base.MemberID) bool {
 	r.mu.Lock()

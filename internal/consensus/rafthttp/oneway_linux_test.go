@@ -14,7 +14,8 @@ func TestStreamsLimitRetransmission(t *testing.T) {
 	rawStream(t, n, messageStream)
 	w := n.peer(1).streams[messageStream]
 	eventually(t, "the writer", func() bool { return w.writing.Load() != nil })
-	raw, err := w.writing.Load().Conn.(interface{ NetConn() net.Conn }).NetConn().(*net.TCPConn).SyscallConn()
+	wrapped := w.writing.Load().Conn.(interface{ NetConn() net.Conn })
+	raw, err := wrapped.NetConn().(*net.TCPConn).SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}
