@@ -43,6 +43,8 @@ type testCluster struct {
 
 // node is one member.
 type node struct {
+	noTransport // for the methods of replica.Transport other than Send
+
 	*fixture
 	c     *testCluster
 	id    base.MemberID
@@ -249,9 +251,6 @@ func (c *testCluster) isPaused(id base.MemberID) bool {
 	defer c.mu.Unlock()
 	return c.paused[id]
 }
-
-func (*node) Flush()          {}
-func (*node) RelieveReaders() {}
 
 // Send implements replica.Transport.
 func (nd *node) Send(ms []*raftpb.Message) {

@@ -73,9 +73,9 @@ func (quiet) Syncs() (uint64, time.Duration)     { return 0, 0 }
 // noTransport drops messages to other members.
 type noTransport struct{}
 
+func (noTransport) Send([]*raftpb.Message) {}
 func (noTransport) Flush()                 {}
 func (noTransport) RelieveReaders()        {}
-func (noTransport) Send([]*raftpb.Message) {}
 
 const ownID = 0x1234
 

@@ -280,12 +280,11 @@ func TestConfigureWaits(t *testing.T) {
 
 // proposals counts the changes that a member sends to its leader, keyed by the member that they affect.
 type proposals struct {
+	noTransport // for the methods other than Send
+
 	mu sync.Mutex
 	n  map[uint64]int
 }
-
-func (*proposals) Flush()          {}
-func (*proposals) RelieveReaders() {}
 
 func (p *proposals) Send(ms []*raftpb.Message) {
 	p.mu.Lock()

@@ -12,19 +12,26 @@ import (
 
 // asker records ReadIndex requests and holds the applied index.
 type asker struct {
-	asked   []uint64
+	asked   []uint64 // the requests that raft has seen
+	queued  []uint64 // the requests that wait for Submit
+	submits int
 	applied base.Index
 	slow    int
 	term    base.Term // the term in which this member is the leader
 	now     time.Time
 }
 
+func (a *asker) submit() {
+	a.asked, a.queued = append(a.asked, a.queued...), nil
+	a.submits++
+}
+
 func newRounds(a *asker) *Rounds {
 	id := uint64(0)
 	return New(Config{
 		Ask:     func(id uint64) { a.asked = append(a.asked, id) },
-		Submit:  func() {},
-		Queue:   func(id uint64) { a.asked = append(a.asked, id) },
+		Queue:   func(id uint64) { a.queued = append(a.queued, id) },
+		Submit:  a.submit,
 		NextID:  func() uint64 { id++; return id },
 		Leads:   func() base.Term { return a.term },
 		Now:     func() time.Time { return a.now },
@@ -273,5 +280,71 @@ func TestAskAgain(t *testing.T) {
 	q.Deliver(2, 5)
 	if !finished(r) {
 		t.Fatal("the new leader's response did not end the round")
+	}
+}
+
+// TestJoinAsyncSubmits checks that the read that starts a round has raft run on its own goroutine, without the lock.
+func TestJoinAsyncSubmits(t *testing.T) {
+	a := &asker{}
+	q := newRounds(a)
+	q.JoinAsync(101)
+	q.JoinAsync(102)
+	if !slices.Equal(a.asked, []uint64{1}) || a.submits != 1 {
+		t.Fatalf("requested rounds = %v with %d calls of Submit, want [1] with 1 call", a.asked, a.submits)
+	}
+	q.Deliver(1, 0) // raft is running, and nobody will call Submit
+	if !slices.Equal(a.asked, []uint64{1, 2}) || a.submits != 1 {
+		t.Fatalf("requested rounds = %v with %d calls of Submit, want [1 2] with 1 call", a.asked, a.submits)
+	}
+
+	q = newRounds(a)
+	q.cfg.Submit = func() {
+		if !q.mu.TryLock() {
+			t.Fatal("Submit was called with the lock held, want raft to be able to call Deliver")
+		}
+		q.mu.Unlock()
+	}
+	q.JoinAsync(103)
+}
+
+// TestDeliverAndTake checks that each read is returned exactly once, and never before its index is applied.
+func TestDeliverAndTake(t *testing.T) {
+	reads := []uint64{101, 102}
+	for name, c := range map[string]struct {
+		id           uint64
+		index        base.Index
+		limit        int
+		taken, ended []uint64
+	}{
+		"few reads":        {2, 10, 2, reads, nil},
+		"too many reads":   {2, 10, 1, nil, reads},
+		"not applied":      {2, 11, 2, nil, reads},
+		"an earlier round": {1, 10, 2, nil, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			q := newRounds(&asker{applied: 10})
+			q.Join()
+			waiter := q.Join()
+			for _, id := range reads {
+				q.JoinAsync(id)
+			}
+			q.Deliver(1, 10)
+			q.JoinAsync(103) // too late for round 2
+
+			if got := q.DeliverAndTake(c.id, c.index, c.limit); !slices.Equal(got, c.taken) {
+				t.Errorf("DeliverAndTake = %v, want %v", got, c.taken)
+			}
+			q.AppliedTo(11)
+			var ended []uint64
+			for _, round := range q.TakeEnded() {
+				ended = append(ended, round.IDs...)
+			}
+			if !slices.Equal(ended, c.ended) {
+				t.Errorf("TakeEnded returned the reads %v, want %v", ended, c.ended)
+			}
+			if got, want := finished(waiter), c.id == 2; got != want {
+				t.Errorf("the round has ended for a synchronous read: %v, want %v", got, want)
+			}
+		})
 	}
 }
