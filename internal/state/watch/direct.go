@@ -19,9 +19,9 @@ const (
 	directEvents   = 4
 	directBytes    = 32 << 10
 	directWatchers = 1024
-	// Previous values may be large, or may have to come from the disk. After a delivery that took longer than
-	// slowDelivery, the next indirectBatches go to the matcher.
-	slowDelivery    = 500 * time.Microsecond
+	// Previous values may be large, or may have to come from the disk. If matching took longer than
+	// slowMatch, the next indirectBatches go to the matcher.
+	slowMatch       = 500 * time.Microsecond
 	indirectBatches = 128
 
 	// serveStreams is the largest number of streams that are served without waking their list's goroutine.
@@ -49,9 +49,10 @@ func (h *Hub) Deliver(b base.Batch) {
 	}
 	start := h.cfg.Clock.Now()
 	h.matchUnlocking(b)
-	if h.cfg.Clock.Now().Sub(start) > slowDelivery {
+	if h.cfg.Clock.Now().Sub(start) > slowMatch {
 		h.indirect = indirectBatches
 	}
+	h.unlockAndServe()
 }
 
 // isLight reports whether delivering b is little work. One revision needs only one round. While all watchers

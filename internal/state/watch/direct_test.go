@@ -41,7 +41,7 @@ func newServedList(h *harness) (*servedList, *Stream) {
 		}
 	}()
 	s := h.hub.NewServedStream(l.ReadyList, &owner{}, nil)
-	s.Create(CreateRequest{KeyRange: prefix("k")})
+	s.Create(CreateRequest{KeyRange: prefix("k"), PrevKV: true})
 	h.settle()
 	return l, s
 }
@@ -64,17 +64,21 @@ func TestDeliverDirectly(t *testing.T) {
 // serving function blocks, so a direct delivery would deadlock.
 func TestDeliverLeavesWork(t *testing.T) {
 	small := func(h *harness) base.Batch { return h.store.apply(put("k", "v")) }
-	for name, batch := range map[string]func(*harness, *servedList) base.Batch{
-		"large value": func(h *harness, _ *servedList) base.Batch {
+	for name, batch := range map[string]func(*harness) base.Batch{
+		"large value": func(h *harness) base.Batch {
 			return h.store.apply(put("k", strings.Repeat("v", directBytes)))
 		},
-		"two revisions": func(h *harness, _ *servedList) base.Batch {
+		"two revisions": func(h *harness) base.Batch {
 			first, second := small(h), small(h)
 			return base.Batch{Revision: second.Revision, Events: slices.Concat(first.Events, second.Events)}
 		},
-		"after a slow delivery": func(h *harness, l *servedList) base.Batch {
-			l.during = func() { h.clock.Advance(2 * slowDelivery) }
+		"after a slow match": func(h *harness) base.Batch {
+			h.hub.round.prevs.source = func() SourceView {
+				h.clock.Advance(2 * slowMatch)
+				return h.store.AcquireLocal()
+			}
 			h.hub.Deliver(small(h))
+			h.hub.Deliver(small(h)) // only this event has a previous value
 			return small(h)
 		},
 	} {
@@ -82,7 +86,7 @@ func TestDeliverLeavesWork(t *testing.T) {
 			inBubble(t, Config{}, func(h *harness) {
 				l, _ := newServedList(h)
 				defer l.Close()
-				b := batch(h, l)
+				b := batch(h)
 				returned := make(chan struct{})
 				l.during = func() { <-returned }
 				h.hub.Deliver(b)

@@ -19,10 +19,14 @@ func (h *Hub) match() {
 func (h *Hub) matchBatch(b base.Batch) {
 	h.mu.Lock()
 	h.matchUnlocking(b)
+	if h.inbox.queuedBytes() > 0 {
+		h.unlock() // the lists' goroutines send while the next batch is matched
+		return
+	}
+	h.unlockAndServe()
 }
 
-// matchUnlocking matches a batch and releases h.mu, which the caller has acquired. It also releases the lock
-// between rounds.
+// matchUnlocking matches a batch. It is called and returns with h.mu held, but releases the lock between rounds.
 func (h *Hub) matchUnlocking(b base.Batch) {
 	for events := b.Events; len(events) > 0; {
 		events = h.matchSomeLocked(events)
@@ -36,11 +40,6 @@ func (h *Hub) matchUnlocking(b base.Batch) {
 		h.jumpLocked(b.Revision)
 		h.queueRequestedProgressLocked()
 	}
-	if h.inbox.queuedBytes() > 0 {
-		h.unlock() // the lists' goroutines send while the next batch is matched
-		return
-	}
-	h.unlockAndServe()
 }
 
 // matchSomeLocked runs one round and returns the remaining events.
