@@ -101,8 +101,8 @@ func TestStopWaitsForProcess(t *testing.T) {
 	eventually(t, "Stop to return", stopped.Load)
 }
 
-// runPump runs a pump of n on the caller's goroutine. Its stream has the given messages from member 1, and then ends.
-func runPump(t *testing.T, n *node, msgs ...*pb.Message) {
+// newPump returns a pump of n that is not running. Its stream has the given messages from member 1, and then ends.
+func newPump(t *testing.T, n *node, msgs ...*pb.Message) *pump {
 	n.AddPeer(1, []string{deadURL(t)})
 	var stream []byte
 	enc := encoder{kind: messageStream}
@@ -114,12 +114,26 @@ func runPump(t *testing.T, n *node, msgs ...*pb.Message) {
 		}
 	}
 	r := bufio.NewReader(bytes.NewReader(stream))
-	p := &pump{
+	return &pump{
 		stream:  &streamReader{p: n.peer(1), kind: messageStream},
 		decoder: &decoder{kind: messageStream, r: r, own: n.id, remote: 1, memory: &allowance{}},
 		ended:   make(chan error, 1),
 	}
+}
+
+// TestReplacedPumpStopsReading checks that a pump leaves the decoder to its successor.
+func TestReplacedPumpStopsReading(t *testing.T) {
+	var p *pump
+	n := newNode(t, 2, func(c *Config) {
+		c.Raft = processingRaft{c.Raft, func() { p.stream.lent.Store(nil) }} // as RelieveReaders does
+	})
+	p = newPump(t, n, heartbeat(1, 2, 1))
+	ended := make(chan error, 1)
+	p.ended = ended
 	p.run()
+	if len(ended) > 0 {
+		t.Errorf("the replaced pump read on until %v, want it to exit after Process", <-ended)
+	}
 }
 
 func TestProcessFollowsLastMessage(t *testing.T) {
@@ -128,7 +142,7 @@ func TestProcessFollowsLastMessage(t *testing.T) {
 	n = newNode(t, 2, func(c *Config) {
 		c.Raft = processingRaft{c.Raft, func() { seen = append(seen, len(n.raft.got)) }}
 	})
-	runPump(t, n, heartbeat(1, 2, 1), heartbeat(1, 2, 2), heartbeat(1, 2, 3))
+	newPump(t, n, heartbeat(1, 2, 1), heartbeat(1, 2, 2), heartbeat(1, 2, 3)).run()
 	if len(seen) != 1 || seen[0] != 3 {
 		t.Errorf("Process was called after %v messages, want once, after all 3", seen)
 	}
@@ -146,5 +160,5 @@ func TestPanicInProcessIsFatal(t *testing.T) {
 			t.Errorf("the pump's goroutine ended with the panic %v, want %q", got, reason)
 		}
 	}()
-	runPump(t, n, heartbeat(1, 2, 1))
+	newPump(t, n, heartbeat(1, 2, 1)).run()
 }
