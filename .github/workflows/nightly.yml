@@ -22,6 +22,7 @@ jobs:
           - fuzz TIME=2m
           - vulncheck
           - cross
+          - -C test migration-long
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
