@@ -64,7 +64,8 @@ type Log struct {
 	gone    chan struct{}  // closed when a retired log is deleted
 }
 
-// turn is a mutex built on a channel, for holders that may pause or ask other members for a record.
+// turn is a mutex built on a channel, for holders that may pause, wait for the disk or ask other members for a record.
+// The simulator's clock stops while a goroutine waits for a sync.Mutex, so such a holder would never continue.
 type turn chan struct{}
 
 func (t turn) take() { t <- struct{}{} }

@@ -179,7 +179,7 @@ func (l *Log) openFile(info SegmentInfo) error {
 		return fmt.Errorf("revlog: a segment of the checkpoint cannot be opened: %w", err)
 	}
 	sf := &segFile{id: info.ID, name: name, f: f, synced: info.Bytes, repair: l.opts.Repair}
-	sf.write.written = info.Bytes
+	sf.write.turn, sf.write.written = make(turn, 1), info.Bytes
 	size, err := f.Size()
 	switch {
 	case err != nil:

@@ -10,7 +10,6 @@ import (
 	"path"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"keelson/internal/base"
@@ -64,7 +63,7 @@ type segFile struct {
 	// write serializes the flushes of the applier and of SyncTo, so that each byte
 	// is written once.
 	write struct {
-		sync.Mutex
+		turn
 		written int64 // bytes of the file that are written
 	}
 
@@ -189,6 +188,7 @@ func (l *Log) newFile(size int64) (_ *segFile, err error) {
 	}
 	l.dirDirty.Store(true)
 	sf := &segFile{id: id, name: name, f: f, capacity: size, repair: l.opts.Repair}
+	sf.write.turn = make(turn, 1)
 	if err := l.initFile(sf); err != nil {
 		return nil, errors.Join(err, f.Close(), l.opts.FS.Remove(name))
 	}
@@ -248,8 +248,8 @@ func (l *Log) mapActive(sf *segFile, size int64) {
 // flushTo writes the part of src's tail that is not yet written, up to file offset upTo.
 func (l *Log) flushTo(src *source, upTo int64) error {
 	sf := src.file
-	sf.write.Lock()
-	defer sf.write.Unlock()
+	sf.write.take()
+	defer sf.write.give()
 	from := sf.write.written
 	if from >= upTo {
 		return nil

@@ -120,9 +120,9 @@ func (l *Log) syncUpTo(sf *segFile, n int64) error {
 	if sf.synced >= n {
 		return nil
 	}
-	sf.write.Lock()
+	sf.write.take()
 	written := sf.write.written
-	sf.write.Unlock()
+	sf.write.give()
 	if err := l.syncFile(sf.f); err != nil {
 		return vfs.SyncError(err)
 	}
