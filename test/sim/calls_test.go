@@ -136,7 +136,7 @@ func (c *clientCall) serve(request proto.Message, raw []byte) ([]byte, error) {
 	}
 	switch request.(type) {
 	case *pb.RangeRequest:
-		return serveHot(c, raw, &wire.RangeRequest{}, 0, s.Reads.Range)
+		return c.read(func() ([]byte, error) { return serveHot(c, raw, &wire.RangeRequest{}, 0, s.Reads.Range) })
 	case *pb.PutRequest:
 		return serveHot(c, raw, &wire.PutRequest{}, int64(len(raw)), s.Put)
 	case *pb.DeleteRangeRequest:
@@ -147,7 +147,7 @@ func (c *clientCall) serve(request proto.Message, raw []byte) ([]byte, error) {
 			return nil, err
 		}
 		if state.IsReadOnly(&r) {
-			return serveHot(c, raw, &r, 0, s.Txn)
+			return c.read(func() ([]byte, error) { return serveHot(c, raw, &r, 0, s.Txn) })
 		}
 		return serveHot(c, raw, &r, int64(len(raw)), s.Txn)
 	case *pb.LeaseGrantRequest:
@@ -163,6 +163,21 @@ func (c *clientCall) serve(request proto.Message, raw []byte) ([]byte, error) {
 		return bytesOf(caller.Response{Frame: f}, err)
 	}
 	panic("sim: no client makes such a call")
+}
+
+// read serves a read in another goroutine, so that the client can time out while the read waits for a stalled disk.
+func (c *clientCall) read(serve func() ([]byte, error)) ([]byte, error) {
+	done := make(chan callResponse, 1)
+	c.process.node.c.ending.Go(func() {
+		msg, err := serve()
+		done <- callResponse{msg, err}
+	})
+	select {
+	case r := <-done:
+		return r.msg, r.err
+	case <-c.ctx.Done():
+		return nil, c.ctx.Err()
+	}
 }
 
 // serveHot makes a request without a context, as a connection's reader does, and repeats it with one if it would

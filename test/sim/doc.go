@@ -9,10 +9,11 @@
 // simulated:
 //
 //	drive_test.go       The disk, a memfs.Mem. A power cut loses or damages unsynced data. The disk
-//	                    can be full or return errors. Raft log syncs take time and can stall.
+//	                    can be full or return errors. Raft log syncs take time and can stall, and applying
+//	                    entries or serving reads can stall on the data disk.
 //	diskfaults_test.go  Small disks, disks that another program keeps full, and damaged files.
 //	network_test.go     Connections between members, which can be delayed or closed, or lose data
-//	                    in one or both directions.
+//	                    in one or both directions. Their sockets can be tiny, or full because nobody reads.
 //	messages_test.go    Raft messages, which can be lost, duplicated or delayed.
 //	clock_test.go       A clock for each member. The wall clock can jump while the monotonic clock
 //	                    continues, as on a real machine. The clock can also run slow or be frozen.
@@ -73,6 +74,7 @@
 //   - no term has two leaders;
 //   - writes are acknowledged after the faults end, and during any fault that leaves a majority
 //     intact (TestWritesGoOn);
+//   - a stalled data disk or a full socket neither stops a peer's stream nor causes an election (stalls_test.go);
 //   - members can be added, promoted and removed within a time limit;
 //   - the backups pass verification, and restore the recorded history.
 //

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,12 +20,16 @@ const syncTime = 2 * time.Millisecond
 var errBroken = errors.New("sim: input/output error")
 
 // drive is the disk as seen by one member process. Syncing the raft log takes time, and under faults it may be
-// slow or never finish. All other calls are instantaneous. Bubble time does not advance while a goroutine waits
-// for a mutex, so a call that takes time must not hold a lock that other goroutines need.
+// slow or never finish. Independently of that, access to the records of the revision log can stall. All other calls are
+// instantaneous. Bubble time does not advance while a goroutine waits for a mutex, so a call that takes time must not
+// hold a lock that other goroutines need.
 type drive struct {
 	vfs.FS
 	fault *memfs.Faulty // injects errors underneath the embedded FS
-	held  gate
+	held  gate          // shut while the raft log's disk is stalled
+	data  gate          // shut while the data disk is stalled
+	// trap, if not nil, gets the stack trace of each call that a stall of the data disk would block.
+	trap atomic.Pointer[func(stack string)]
 
 	mu   sync.Mutex
 	rng  *rand.Rand
@@ -41,16 +46,19 @@ func newDrive(disk *memfs.Mem, rng *rand.Rand, p plant) *drive {
 func (d *drive) Create(name string) (vfs.File, error) {
 	f, err := d.FS.Create(name)
 	if err != nil || !inLog(name) {
-		return f, err
+		return d.wrapSegment(f, err)
 	}
 	return &logFile{File: f, drive: d}, nil
 }
+
+// Open implements vfs.FS.
+func (d *drive) Open(name string) (vfs.File, error) { return d.wrapSegment(d.FS.Open(name)) }
 
 // OpenReadWrite implements vfs.FS.
 func (d *drive) OpenReadWrite(name string) (vfs.File, error) {
 	f, err := d.FS.OpenReadWrite(name)
 	if err != nil || !inLog(name) {
-		return f, err
+		return d.wrapSegment(f, err)
 	}
 	old := &logFile{File: f, drive: d}
 	old.inUse.Store(true)
@@ -86,6 +94,58 @@ func (d *drive) takeTime() {
 	d.held.pass(context.Background())
 }
 
+// wrapSegment makes a newly opened file subject to stalls if it is a segment of the revision log.
+func (d *drive) wrapSegment(f vfs.File, err error) (vfs.File, error) {
+	if err != nil || !strings.HasSuffix(f.Name(), ".seg") {
+		return f, err
+	}
+	return &segmentFile{File: f, drive: d}, nil
+}
+
+// segmentFile is a segment of the revision log. Reads from its mapping cannot stall, but the active segment has none.
+type segmentFile struct {
+	vfs.File
+	drive *drive
+}
+
+func (f *segmentFile) ReadAt(b []byte, offset int64) (int, error) {
+	f.drive.awaitData()
+	return f.File.ReadAt(b, offset)
+}
+
+func (f *segmentFile) WriteAt(b []byte, offset int64) (int, error) {
+	if offset > 0 { // a mutex is held while a header is written
+		f.drive.awaitData()
+	}
+	return f.File.WriteAt(b, offset)
+}
+
+// These are the names of functions as they appear in a stack trace.
+const (
+	inApply  = "replica.(*Replica).apply("
+	inRead   = "readsvc.(*Service)."
+	inMatch  = "watch.(*Hub).matchUnlocking("
+	inReader = "rafthttp.(*pump).run("
+)
+
+// awaitData blocks while the data disk is stalled, if the caller is applying entries or serving a read. Other callers
+// may hold a mutex. For example, the watch hub holds its lock while it reads the previous value for an event.
+func (d *drive) awaitData() {
+	trap := d.trap.Load()
+	if trap == nil && d.data.isOpen() {
+		return
+	}
+	stack := string(debug.Stack())
+	mayStall := strings.Contains(stack, inApply) || strings.Contains(stack, inRead)
+	if !mayStall || strings.Contains(stack, inMatch) {
+		return
+	}
+	if trap != nil {
+		(*trap)(stack)
+	}
+	d.data.pass(context.Background())
+}
+
 func (d *drive) setSlow(by time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -99,6 +159,7 @@ func (d *drive) goOn() { d.held.open() }
 func (d *drive) letGo() {
 	d.setSlow(0)
 	d.held.open()
+	d.data.open()
 }
 
 // breakLog makes the given operation fail on raft log files.
@@ -130,6 +191,12 @@ func (g *gate) open() {
 		close(g.held)
 		g.held = nil
 	}
+}
+
+func (g *gate) isOpen() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.held == nil
 }
 
 // pass waits until the gate is open. It returns false if ctx ends first.

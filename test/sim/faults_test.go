@@ -141,6 +141,12 @@ var faults = []fault{
 		}
 		return h.on(w, h.c.around(h.c.either(rng))...)
 	}},
+	{"small socket buffers", 3, goOn, func(h *history, rng *rand.Rand) func() {
+		return h.on(h.c.net.smallBuffers(rng), h.c.around(h.c.either(rng))...)
+	}},
+	{"one stops reading", 3, goOn, func(h *history, rng *rand.Rand) func() {
+		return h.stopReading(rng, h.c.either(rng))
+	}},
 	{"raft's messages lost, repeated, late", 4, mayStop, func(h *history, rng *rand.Rand) func() {
 		share := func() float64 { return rng.Float64() * rng.Float64() * 0.5 }
 		h.c.chaos.set(share(), share(), share(), time.Duration(1+rng.IntN(3000))*time.Millisecond)
@@ -152,14 +158,22 @@ var faults = []fault{
 		d.setSlow(by)
 		return func() { d.setSlow(0) }
 	}},
-	{"stalled disk", 3, goOn, func(h *history, rng *rand.Rand) func() {
+	{"stalled raft log disk", 3, goOn, func(h *history, rng *rand.Rand) func() {
 		d := h.driveOf(h.c.either(rng))
 		d.hold()
 		return d.goOn
 	}},
+	{"stalled data disk", 3, goOn, func(h *history, rng *rand.Rand) func() {
+		d := h.driveOf(h.c.either(rng))
+		d.data.shut()
+		return d.data.open
+	}},
 	{"stalled disk, then a power cut", 2, goOn, func(h *history, rng *rand.Rand) func() {
 		b := h.c.either(rng)
 		h.driveOf(b).hold()
+		if rng.IntN(2) == 0 {
+			h.driveOf(b).data.shut()
+		}
 		return func() { cut(rng, b)() }
 	}},
 	{"failing disk", 2, goOn, func(h *history, rng *rand.Rand) func() {
@@ -212,6 +226,9 @@ var faults = []fault{
 	}},
 	{"one stands still", 5, goOn, func(h *history, rng *rand.Rand) func() {
 		b := h.c.either(rng)
+		if rng.IntN(2) == 0 {
+			return h.stall(rng, b)
+		}
 		b.halt()
 		return b.goOn
 	}},
@@ -233,6 +250,23 @@ func cutAtStep(h *history, rng *rand.Rand) (end func()) {
 	b.disk.StopAfter(b.disk.Ops() + rng.IntN(120))
 	h.c.mu.Unlock()
 	return func() { cut(rng, b)() }
+}
+
+// stopReading makes b stop reading from its peers while it keeps sending. Their sockets are full almost at once.
+func (h *history) stopReading(rng *rand.Rand, b *node) (end func()) {
+	w := h.c.net.smallBuffers(rng)
+	w.unread = true
+	return h.on(w, h.c.to(b)...)
+}
+
+// stall freezes b's machine, and lets its peers' sockets fill up almost at once.
+func (h *history) stall(rng *rand.Rand, b *node) (end func()) {
+	heal := h.on(h.c.net.smallBuffers(rng), h.c.to(b)...)
+	b.halt()
+	return func() {
+		heal()
+		b.goOn()
+	}
 }
 
 func flapping(h *history, rng *rand.Rand) (end func()) {

@@ -54,13 +54,16 @@ type outage struct {
 
 var outages = []outage{
 	{"crashed forever", func(_ *history, rng *rand.Rand, b, _ *node) func() { return cut(rng, b) }, 1},
-	{"paused forever", func(_ *history, _ *rand.Rand, b, _ *node) func() {
-		b.halt()
-		return nil
-	}, 1},
-	{"disk stalled forever", func(h *history, _ *rand.Rand, b, _ *node) func() {
+	{"paused forever", func(h *history, rng *rand.Rand, b, _ *node) func() { return h.stall(rng, b) }, 1},
+	{"not reading forever", func(h *history, rng *rand.Rand, b, _ *node) func() { return h.stopReading(rng, b) }, 1},
+	{"raft log disk stalled forever", func(h *history, _ *rand.Rand, b, _ *node) func() {
 		h.driveOf(b).hold()
 		return nil
+	}, 1},
+	{"data disk stalled forever", func(h *history, _ *rand.Rand, b, _ *node) func() {
+		d := h.driveOf(b)
+		d.data.shut()
+		return d.data.open
 	}, 1},
 
 	partition("connections refused forever", linkFault{shut: true}, (*cluster).around),
@@ -89,7 +92,8 @@ var outages = []outage{
 
 // diskOutages names the outages that leave a member running and connected, but unable to write.
 var diskOutages = []string{
-	"disk stalled forever", "whole disk full forever", "raft log disk full forever", "data disk full forever",
+	"raft log disk stalled forever", "data disk stalled forever",
+	"whole disk full forever", "raft log disk full forever", "data disk full forever",
 }
 
 func partition(name string, w linkFault, links func(*cluster, *node) []link) outage {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,9 +11,11 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"keelson/internal/base/clock"
+	"keelson/internal/base/socket"
 )
 
 // link identifies the connections from one node to another, in one direction.
@@ -23,6 +26,8 @@ type linkFault struct {
 	shut      bool          // connections are closed and new ones are refused
 	swallowed bool          // all bytes are lost
 	filtered  bool          // connections dialed along the link lose all bytes, in both directions
+	unread    bool          // the receiver does not read, so bytes stay in the socket buffers
+	buffer    int           // size of the socket buffers in bytes; 0 means halfCapacity
 	delay     time.Duration // minimum delay of each write
 	jitter    time.Duration // maximum random addition to the delay
 }
@@ -38,6 +43,8 @@ type network struct {
 	places map[string]int
 	frozen map[int]bool // nodes that neither send nor receive
 	conns  []*conn      // a slice, because a map's order would depend on pointer values and break replay
+
+	shortWrites atomic.Int64 // calls of TryWrite that found the socket full
 }
 
 var (
@@ -50,6 +57,14 @@ func newNetwork(seed uint64) *network {
 		rng: rand.New(rand.NewPCG(seed, 1)), usual: linkFault{delay: 200 * time.Microsecond, jitter: 2 * time.Millisecond},
 		links: map[link]linkFault{}, hosts: map[string]*host{}, places: map[string]int{}, frozen: map[int]bool{},
 	}
+}
+
+// smallBuffers returns a fault that shrinks the socket buffers to between 32 and 512 bytes, so that many writes are
+// partial.
+func (n *network) smallBuffers(rng *rand.Rand) linkFault {
+	w := n.usual
+	w.buffer = 32 << rng.IntN(5)
+	return w
 }
 
 // host accepts connections for an address; it is a net.Listener.
@@ -76,7 +91,7 @@ func (n *network) listen(place int) *host {
 func (h *host) Accept() (net.Conn, error) {
 	select {
 	case c := <-h.queue:
-		return c, nil
+		return socket.Wrap(c), nil // as a member's real listeners do
 	case <-h.closed:
 		return nil, net.ErrClosed
 	}
@@ -194,6 +209,7 @@ func (n *network) change(w linkFault, links ...link) {
 	if w.shut {
 		n.cutWhere(func(c *conn) bool { return n.on(c.out.link).shut })
 	}
+	n.wake()
 }
 
 // heal removes the faults from the given links, or from all links if none are given. Connections that lost
@@ -208,6 +224,7 @@ func (n *network) heal(links ...link) {
 	}
 	n.mu.Unlock()
 	n.cutWhere(func(c *conn) bool { return c.in.hasLost() || c.out.hasLost() })
+	n.wake()
 }
 
 // cutOff closes all connections of a node.
@@ -230,6 +247,13 @@ func (n *network) cutWhere(which func(*conn) bool) {
 func (n *network) freeze(place int, frozen bool) {
 	n.mu.Lock()
 	n.frozen[place] = frozen
+	n.mu.Unlock()
+	n.wake()
+}
+
+// wake makes all blocked reads and writes look at the faults again.
+func (n *network) wake() {
+	n.mu.Lock()
 	all := slices.Clone(n.conns)
 	n.mu.Unlock()
 	for _, c := range all {
@@ -249,6 +273,15 @@ func (c *conn) Read(b []byte) (int, error)  { return c.in.read(b) }
 func (c *conn) Write(b []byte) (int, error) { return c.out.write(b) }
 func (c *conn) LocalAddr() net.Addr         { return c.local }
 func (c *conn) RemoteAddr() net.Addr        { return c.remote }
+
+// TryWrite implements socket.Nonblocking.
+func (c *conn) TryWrite(b []byte) int {
+	n := c.out.send(b)
+	if n < len(b) {
+		c.net.shortWrites.Add(1)
+	}
+	return n
+}
 
 // Close closes both directions. Bytes that were already sent are still delivered.
 func (c *conn) Close() error {
@@ -306,7 +339,7 @@ type piece struct {
 	at    time.Time // when they arrive
 }
 
-// halfCapacity is the size of the socket buffers for one direction.
+// halfCapacity is the size of the socket buffers for one direction, unless a fault makes them smaller.
 const halfCapacity = 256 << 10
 
 func newHalf(n *network, r, dialed link) *half {
@@ -347,7 +380,7 @@ func (h *half) hasLost() bool {
 func (h *half) read(b []byte) (int, error) {
 	for {
 		news := h.nextNews()
-		frozen := h.net.isFrozen(h.link.to)
+		frozen := h.net.isFrozen(h.link.to) || h.net.on(h.link).unread
 		h.mu.Lock()
 		now := clock.Real{}.Now()
 		var next time.Time
@@ -374,48 +407,59 @@ func (h *half) read(b []byte) (int, error) {
 		case len(h.queue) > 0:
 			next = h.queue[0].at
 		}
-		h.waitUnlock(news, now, next, h.readBy)
+		by := h.readBy
+		h.mu.Unlock()
+		awaitNews(news, now, next, by)
 	}
 }
 
 func (h *half) write(b []byte) (n int, err error) {
 	for n < len(b) {
-		news := h.nextNews()
-		frozen := h.net.isFrozen(h.link.from)
-		swallowed := h.net.on(h.link).swallowed || h.net.on(h.dialed).filtered
-		late := h.net.latency(h.link)
 		h.mu.Lock()
+		news, ended, by := h.news, h.ended, h.writeBy
+		h.mu.Unlock()
 		now := clock.Real{}.Now()
 		switch {
-		case h.ended != nil:
-			err := h.ended
-			h.mu.Unlock()
-			if err == io.EOF {
-				err = net.ErrClosed
-			}
-			return n, err
-		case expired(h.writeBy, now):
-			h.mu.Unlock()
+		case ended == io.EOF:
+			return n, net.ErrClosed
+		case ended != nil:
+			return n, ended
+		case expired(by, now):
 			return n, os.ErrDeadlineExceeded
-		case !frozen && h.bytes < halfCapacity:
-			some := b[n:min(len(b), n+halfCapacity-h.bytes)]
-			h.lost = h.lost || swallowed
-			if !h.lost {
-				at := now.Add(late)
-				if last := len(h.queue) - 1; last >= 0 && h.queue[last].at.After(at) {
-					at = h.queue[last].at
-				}
-				h.queue = append(h.queue, piece{append([]byte(nil), some...), at})
-			}
-			h.bytes += len(some)
-			n += len(some)
-			h.tellLocked()
-			h.mu.Unlock()
-			continue
 		}
-		h.waitUnlock(news, now, time.Time{}, h.writeBy)
+		sent := h.send(b[n:])
+		if sent == 0 {
+			awaitNews(news, now, by)
+		}
+		n += sent
 	}
 	return n, nil
+}
+
+// send queues as much of b as fits into the socket buffers, and returns the number of bytes. It never blocks.
+func (h *half) send(b []byte) int {
+	if h.net.isFrozen(h.link.from) {
+		return 0
+	}
+	w := h.net.on(h.link)
+	swallowed := w.swallowed || h.net.on(h.dialed).filtered
+	at := clock.Real{}.Now().Add(h.net.latency(h.link))
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	n := min(len(b), cmp.Or(w.buffer, halfCapacity)-h.bytes)
+	if n <= 0 || h.ended != nil {
+		return 0
+	}
+	h.lost = h.lost || swallowed
+	if !h.lost {
+		if last := len(h.queue) - 1; last >= 0 && h.queue[last].at.After(at) {
+			at = h.queue[last].at
+		}
+		h.queue = append(h.queue, piece{slices.Clone(b[:n]), at})
+	}
+	h.bytes += n
+	h.tellLocked()
+	return n
 }
 
 func expired(by, now time.Time) bool { return !by.IsZero() && !by.After(now) }
@@ -427,9 +471,8 @@ func (h *half) nextNews() <-chan struct{} {
 	return h.news
 }
 
-// waitUnlock releases h.mu and waits for a change, or until the earliest of the given nonzero times.
-func (h *half) waitUnlock(news <-chan struct{}, now time.Time, moments ...time.Time) {
-	h.mu.Unlock()
+// awaitNews waits for a change, or until the earliest of the given nonzero times.
+func awaitNews(news <-chan struct{}, now time.Time, moments ...time.Time) {
 	var first time.Time
 	for _, m := range moments {
 		if !m.IsZero() && (first.IsZero() || m.Before(first)) {
