@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -395,9 +394,7 @@ func (d *daemon) serve(handler http.Handler) (stop func()) {
 	if d.dead.Load() {
 		_ = port.Close()
 	}
-	server := &http.Server{
-		Handler: httpserver.LimitStalls(handler, clock.Real{}, peerPatience), ErrorLog: log.New(io.Discard, "", 0),
-	}
+	server := newPortServer(httpserver.LimitStalls(handler, clock.Real{}, peerPatience))
 	d.c.ending.Go(func() { _ = server.Serve(port) })
 	return func() { _, _ = port.Close(), server.Close() }
 }

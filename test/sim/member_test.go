@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"log"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -95,7 +93,7 @@ type process struct {
 	number int64         // unique across the cluster, starting at 1
 	gone   chan struct{} // closed when the member has left the network
 	host   *host
-	server *http.Server
+	server *portServer
 
 	metrics *observability.Metrics
 	cluster base.ClusterID // set only in a fleet
@@ -192,7 +190,7 @@ func (b *node) start(ctx context.Context) error {
 			}
 			host := b.c.net.listen(b.place)
 			b.c.mu.Unlock()
-			server := &http.Server{Handler: peers, ErrorLog: log.New(io.Discard, "", 0)}
+			server := newPortServer(peers)
 			b.c.ending.Go(func() { _ = server.Serve(host) })
 			stopRepairing = func() { _, _ = host.Close(), server.Close() }
 			if !waiting && !b.isDamaged() {
@@ -214,10 +212,8 @@ func (b *node) start(ctx context.Context) error {
 		return memfs.ErrPowerLost
 	}
 	l.host = b.c.net.listen(b.place)
-	l.server = &http.Server{
-		Handler:  httpserver.LimitStalls(rejecting(b.rejectPath, l.PeerHandler()), clock.Real{}, peerPatience),
-		ErrorLog: log.New(io.Discard, "", 0),
-	}
+	peers := rejecting(b.rejectPath, l.PeerHandler())
+	l.server = newPortServer(httpserver.LimitStalls(peers, clock.Real{}, peerPatience))
 	b.process.Store(l)
 	b.c.ending.Go(func() { _ = l.server.Serve(l.host) })
 	b.c.ending.Go(func() { b.watch(l) })

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"math/rand/v2"
 	"net"
+	"net/http"
 	"os"
 	"slices"
 	"sync"
@@ -123,6 +125,42 @@ func (h *host) refuse() {
 }
 
 func (h *host) Addr() net.Addr { return addr(h.address) }
+
+// portServer is an HTTP server that closes its connections in the order in which it accepted them. An http.Server keeps
+// them in a map with pointer keys, whose order would break replay.
+type portServer struct {
+	http.Server
+
+	mu    sync.Mutex
+	conns []net.Conn // except for those that handlers have taken over
+}
+
+func newPortServer(handler http.Handler) *portServer {
+	s := &portServer{}
+	s.Handler, s.ErrorLog, s.ConnState = handler, log.New(io.Discard, "", 0), s.track
+	return s
+}
+
+func (s *portServer) track(c net.Conn, state http.ConnState) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch state {
+	case http.StateNew:
+		s.conns = append(s.conns, c)
+	case http.StateHijacked, http.StateClosed:
+		s.conns = slices.DeleteFunc(s.conns, func(o net.Conn) bool { return o == c })
+	}
+}
+
+func (s *portServer) Close() error {
+	s.mu.Lock()
+	all := slices.Clone(s.conns)
+	s.mu.Unlock()
+	for _, c := range all {
+		_ = c.Close()
+	}
+	return s.Server.Close()
+}
 
 type addr string
 
@@ -267,6 +305,7 @@ type conn struct {
 	net           *network
 	in, out       *half
 	local, remote net.Addr
+	closed        atomic.Bool
 }
 
 func (c *conn) Read(b []byte) (int, error)  { return c.in.read(b) }
@@ -283,8 +322,12 @@ func (c *conn) TryWrite(b []byte) int {
 	return n
 }
 
-// Close closes both directions. Bytes that were already sent are still delivered.
+// Close closes both directions. Bytes that were already sent are still delivered. A second call takes no lock, so
+// that it cannot affect the order of goroutines.
 func (c *conn) Close() error {
+	if c.closed.Swap(true) {
+		return nil
+	}
 	c.out.end(io.EOF, false)
 	c.in.end(net.ErrClosed, true)
 	c.net.mu.Lock()
