@@ -28,6 +28,8 @@ type drive struct {
 	fault *memfs.Faulty // injects errors underneath the embedded FS
 	held  gate          // shut while the raft log's disk is stalled
 	data  gate          // shut while the data disk is stalled
+	// slowData is how many nanoseconds each call takes that a stall of the data disk would block.
+	slowData atomic.Int64
 	// trap, if not nil, gets the stack trace of each call that a stall of the data disk would block.
 	trap atomic.Pointer[func(stack string)]
 
@@ -128,11 +130,11 @@ const (
 	inReader = "rafthttp.(*pump).run("
 )
 
-// awaitData blocks while the data disk is stalled, if the caller is applying entries or serving a read. Other callers
+// awaitData waits for a slow or stalled data disk, if the caller is applying entries or serving a read. Other callers
 // may hold a mutex. For example, the watch hub holds its lock while it reads the previous value for an event.
 func (d *drive) awaitData() {
-	trap := d.trap.Load()
-	if trap == nil && d.data.isOpen() {
+	trap, slow := d.trap.Load(), time.Duration(d.slowData.Load())
+	if trap == nil && slow == 0 && d.data.isOpen() {
 		return
 	}
 	stack := string(debug.Stack())
@@ -143,6 +145,7 @@ func (d *drive) awaitData() {
 	if trap != nil {
 		(*trap)(stack)
 	}
+	passTime(context.Background(), slow)
 	d.data.pass(context.Background())
 }
 
@@ -158,6 +161,7 @@ func (d *drive) goOn() { d.held.open() }
 // letGo releases all blocked calls.
 func (d *drive) letGo() {
 	d.setSlow(0)
+	d.slowData.Store(0)
 	d.held.open()
 	d.data.open()
 }

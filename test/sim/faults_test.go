@@ -155,8 +155,18 @@ var faults = []fault{
 
 	{"slow disk", 3, goOn, func(h *history, rng *rand.Rand) func() {
 		d, by := h.driveOf(h.c.either(rng)), time.Duration(1+rng.IntN(400))*time.Millisecond
-		d.setSlow(by)
-		return func() { d.setSlow(0) }
+		// The raft log's disk, the data disk, or both are slow.
+		which := rng.IntN(3)
+		if which != 0 {
+			d.setSlow(by)
+		}
+		if which != 1 {
+			d.slowData.Store(int64(by))
+		}
+		return func() {
+			d.setSlow(0)
+			d.slowData.Store(0)
+		}
 	}},
 	{"stalled raft log disk", 3, goOn, func(h *history, rng *rand.Rand) func() {
 		d := h.driveOf(h.c.either(rng))
