@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -30,6 +31,16 @@ var (
 	simPlant   = flag.String("sim.plant", "", "name of a bug in injectedbugs_test.go to inject")
 	simKeep    = flag.String("sim.keep", "", "directory for the journals of failed histories, and for all transcripts")
 )
+
+// TestMain trades memory for CPU time. The histories allocate much and keep little, so the garbage collector would
+// otherwise run almost all the time. A replaying build keeps more, because it never empties a sync.Pool in a history.
+func TestMain(m *testing.M) {
+	if !canReplay() {
+		debug.SetGCPercent(400)
+		debug.SetMemoryLimit(512 << 20)
+	}
+	m.Run()
+}
 
 // defaultSteps is the number of rounds in a history of "make sim".
 const defaultSteps = 12
