@@ -127,8 +127,8 @@ func Load(fsys vfs.FS, dir string, logger *zap.Logger) (newest *Checkpoint, olde
 		putAside(fsys, dir, aside, logger)
 		return good[0], good[1:], nil
 	case len(bad) > 0:
-		return nil, nil, fmt.Errorf("no checkpoint can be used, restore the member from a snapshot "+
-			"or let it join anew: %w", errors.Join(bad...))
+		return nil, nil, fmt.Errorf("no checkpoint can be used; remove this member from the cluster and add it again "+
+			"with an empty data directory, or restore a snapshot: %w", errors.Join(bad...))
 	}
 	return nil, nil, fmt.Errorf("%s: %w", dir, ErrNone)
 }
