@@ -222,6 +222,14 @@ func (b *bench) measureTurns(ctx context.Context, r row, clusters []*cluster) (m
 		}
 		all = append(all, next)
 	}
+	// The first cluster has been idle while the others were filled, and must not be charged for that time.
+	for _, c := range all {
+		var err error
+		c.settled, err = c.usage()
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", c.name, err)
+		}
+	}
 	for round := range b.Rounds {
 		// The order rotates, so that no system always goes first.
 		for i := range all {
@@ -247,8 +255,8 @@ func (b *bench) warmUp(ctx context.Context, s *session, c *cluster) (*contender,
 	if err := turn(ctx, new(load.Histogram)); err != nil {
 		return nil, err
 	}
-	settled, err := c.settle(ctx, b.Settle)
-	return &contender{cluster: c, turn: turn, settled: settled}, err
+	_, err = c.settle(ctx, b.Settle)
+	return &contender{cluster: c, turn: turn}, err
 }
 
 func (b *bench) connect(ctx context.Context, s *session, system string) (turnFunc, error) {
