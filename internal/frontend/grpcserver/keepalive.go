@@ -76,8 +76,11 @@ func (c *conn) pingFrame(h frameHeader, payload []byte) error {
 		}
 		return nil
 	}
-	c.mu.out.bytes = appendPing(c.mu.out.begin(c.srv), http2.FlagPingAck, data)
-	c.wakeLocked()
+	held := c.mu.out.ping.hold(data)
+	if !held {
+		c.mu.out.bytes = appendPing(c.mu.out.begin(c.srv), http2.FlagPingAck, data)
+		c.wakeLocked()
+	}
 	k := &c.mu.keepalive
 	last := k.lastPing
 	k.lastPing = now

@@ -29,6 +29,7 @@ type output struct {
 	inWrite  int // bytes held by a blocking write, or left over from a nonblocking one
 	charged  int // see chargeOutputLocked
 	progress progress
+	ping     bandwidthPing
 
 	send   connSend
 	chunks chunkQueue

@@ -96,6 +96,7 @@ func (c *conn) writeUnlocking() {
 		c.mu.Lock()
 		return
 	}
+	o.countWrite(c.srv)
 	b, buf := o.take()
 	chunks := o.chunks.take()
 	unsent := o.unsent
@@ -160,6 +161,7 @@ func (c *conn) writeBytesUnlocking(b []byte) error {
 // until the next blocking write.
 func (c *conn) writeNonblockingUnlocking() {
 	o := &c.mu.out
+	o.countWrite(c.srv)
 	b, buf := o.take()
 	o.writing = true
 	c.unlockAndNotify()
