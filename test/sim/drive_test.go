@@ -124,10 +124,11 @@ func (f *segmentFile) WriteAt(b []byte, offset int64) (int, error) {
 
 // These are the names of functions as they appear in a stack trace.
 const (
-	inApply  = "replica.(*Replica).apply("
-	inRead   = "readsvc.(*Service)."
-	inMatch  = "watch.(*Hub).matchUnlocking("
-	inReader = "rafthttp.(*pump).run("
+	inApply   = "replica.(*Replica).apply("
+	inRead    = "readsvc.(*Service)."
+	inLogLoop = "replica.(*Replica).logLoop("
+	inMatch   = "watch.(*Hub).matchUnlocking("
+	inReader  = "rafthttp.(*pump).run("
 )
 
 // awaitData waits for a slow or stalled data disk, if the caller is applying entries or serving a read. Other callers

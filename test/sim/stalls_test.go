@@ -32,7 +32,7 @@ func TestStuckReader(t *testing.T) {
 						stalled, healthy = healthy, stalled
 					}
 					s.write(1)
-					release := s.trapReader(stalled, healthy, work.function)
+					release := s.trap(stalled, healthy, inReader, work.function)
 					defer release()
 					s.checkUndisturbed(3*time.Second, healthy)
 					release()
@@ -43,20 +43,36 @@ func TestStuckReader(t *testing.T) {
 	}
 }
 
-// trapReader sends requests until a stream's reader at member b uses the data disk from within the given function.
+// TestStuckLogGoroutine stalls the data disk under the leader's log goroutine, which applies an entry if its own sync
+// is the last to finish. One member is down, so every write needs the leader to keep writing its raft log.
+func TestStuckLogGoroutine(t *testing.T) {
+	runScenario(t, func(s *scenario) {
+		healthy, leader := s.follower(), s.c.leader().node
+		s.c.present()[3-leader.place-healthy.place].powerCut(memfs.CrashLose)
+		s.write(1)
+		leader.drive.setSlow(20 * time.Millisecond)
+		release := s.trap(leader, healthy, inLogLoop, inApply)
+		defer release()
+		s.checkUndisturbed(3*time.Second, healthy)
+		release()
+		must(s.t, s.readAt(leader))
+	})
+}
+
+// trap sends requests until the given goroutine of member b uses the data disk from within the given function.
 // That call then blocks until release is called. The writes go to the other member.
-func (s *scenario) trapReader(b, other *node, function string) (release func()) {
+func (s *scenario) trap(b, other *node, goroutine, function string) (release func()) {
 	var stall gate
 	var caught atomic.Bool
 	stall.shut()
 	trap := func(stack string) {
-		if strings.Contains(stack, inReader) && strings.Contains(stack, function) && !caught.Swap(true) {
+		if strings.Contains(stack, goroutine) && strings.Contains(stack, function) && !caught.Swap(true) {
 			stall.pass(context.Background())
 		}
 	}
 	b.drive.trap.Store(&trap)
-	s.c.must("a reader of "+b.name+" to use the disk in "+function, func() bool {
-		// Either request may time out once the reader is caught.
+	s.c.must(goroutine+" of "+b.name+" to use the disk in "+function, func() bool {
+		// Either request may time out once the goroutine is caught.
 		_ = s.writeAt(other)
 		if !caught.Load() {
 			_ = s.readAt(b)

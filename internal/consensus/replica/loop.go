@@ -28,7 +28,11 @@ func (r *Replica) loop() {
 			return
 		case <-ticker.C():
 			tick = true
+			// Goroutines that are applying entries in passing may be stuck, so others take over their usual work.
 			r.cfg.Transport.RelieveReaders()
+			if w := r.lentWriter.Swap(nil); w != nil {
+				r.spawn("log", func() { r.logLoop(*w) })
+			}
 		case <-r.inbox.wake:
 		}
 		r.raftMu.Lock()

@@ -66,12 +66,12 @@ func (r *Replica) Process() {
 }
 
 // process runs a pass if the raft lock is free, and otherwise wakes the loop. If the pass leaves entries to apply,
-// process applies them and runs another pass. It returns false if applying has failed.
-func (r *Replica) process(on runner) bool {
+// process applies them and runs another pass.
+func (r *Replica) process(on runner) {
 	for {
 		if !r.raftMu.TryLock() {
 			r.inbox.signal()
-			return true
+			return
 		}
 		next := r.processInbox(on)
 		r.raftMu.Unlock()
@@ -81,12 +81,12 @@ func (r *Replica) process(on runner) bool {
 			r.wg.Done()
 		}
 		if next.apply == nil {
-			return true
+			return
 		}
 		ok := r.apply(next.apply.Entries)
 		r.applyq.release()
 		if !ok || !r.reply([]*pb.Message{next.apply}) {
-			return ok
+			return
 		}
 	}
 }

@@ -81,6 +81,9 @@ type Replica struct {
 	// writing is the time at which the current log write began, or nil if no write is in progress.
 	writing atomic.Pointer[time.Time]
 
+	// lentWriter is the state of the log goroutine while that runs a pass, and nil otherwise. See logLoop.
+	lentWriter atomic.Pointer[logWriter]
+
 	// awaitingLogSpace is set while the log goroutine runs Log.AwaitSpace.
 	awaitingLogSpace atomic.Bool
 
@@ -173,7 +176,8 @@ func New(cfg Config) (_ *Replica, err error) {
 // Start starts the goroutines.
 func (r *Replica) Start() {
 	r.spawn("loop", r.loop)
-	r.spawn("log", r.logLoop)
+	w := logWriter{log: watchedLog{Log: r.cfg.Log, r: r}, storage: r.storage, stored: r.cfg.HardState}
+	r.spawn("log", func() { r.logLoop(w) })
 	r.spawn("apply", r.applyLoop)
 	if r.cfg.Spool != nil {
 		r.spawn("spool", r.overflow.run)

@@ -12,9 +12,11 @@ import (
 
 // logLoop writes the raft log. It implements group commit: everything that was queued during one sync is
 // stored with a single write and a single sync.
-func (r *Replica) logLoop() {
-	log := watchedLog{Log: r.cfg.Log, r: r}
-	w := logWriter{log: log, storage: r.storage, stored: r.cfg.HardState}
+//
+// After a write, the goroutine may apply entries, which can be slow or hit a stalled data disk. The log must not go
+// unwritten meanwhile, because the cluster may need this member's vote or acknowledgments. On its next tick, the loop
+// therefore starts a successor with a copy of the writer, and this goroutine exits once it has applied the entries.
+func (r *Replica) logLoop(w logWriter) {
 	var msgs []*pb.Message
 	for {
 		var tasks []func()
@@ -22,14 +24,24 @@ func (r *Replica) logLoop() {
 		if msgs, tasks, ok = r.logq.take(msgs, true); !ok {
 			return
 		}
-		if err := r.storeAll(&w, msgs, len(tasks) > 0); err != nil {
+		needsPass, err := r.storeAll(&w, msgs, len(tasks) > 0)
+		if err != nil {
 			if !errors.Is(err, ErrStopped) {
 				r.fail(err)
 			}
 			return
 		}
+		if needsPass && len(tasks) > 0 { // the tasks must not wait for applying, nor raft for the tasks
+			r.process(onOther)
+		} else if needsPass {
+			r.lentWriter.Store(&w)
+			r.process(onLog)
+			if !r.lentWriter.CompareAndSwap(&w, nil) {
+				return
+			}
+		}
 		for _, task := range tasks {
-			_ = log.timed(func() error { task(); return nil }) // tasks report their errors themselves
+			_ = watchedLog{r: r}.timed(func() error { task(); return nil }) // tasks report their errors themselves
 		}
 	}
 }
@@ -41,39 +53,44 @@ func (r *Replica) logLoop() {
 //	a snapshot             earlier messages are written, then the snapshot is installed, then its own
 //	                       entries and later messages are written
 //
-// Nothing is acknowledged before everything queued before it is durable.
-func (r *Replica) storeAll(w *logWriter, msgs []*pb.Message, flush bool) error {
+// Nothing is acknowledged before everything queued before it is durable. storeAll reports whether the caller has to run
+// a pass.
+func (r *Replica) storeAll(w *logWriter, msgs []*pb.Message, flush bool) (needsPass bool, err error) {
 	start := 0
 	for i, m := range msgs {
-		switch {
-		case m.GetType() == pb.MsgStorageApply:
-			if err := r.storeRun(w, msgs[start:i], true); err != nil {
-				return err
-			}
+		isApply := m.GetType() == pb.MsgStorageApply
+		if !isApply && m.Snapshot == nil {
+			continue
+		}
+		needsPass, err := r.storeRun(w, msgs[start:i], isApply)
+		if err != nil {
+			return false, err
+		}
+		if needsPass {
+			r.process(onOther)
+		}
+		if isApply {
 			r.applyq.put(m)
 			r.viaLog.Add(-1)
 			start = i + 1
-		case m.Snapshot != nil:
-			if err := r.storeRun(w, msgs[start:i], false); err != nil {
-				return err
-			}
-			if err := r.installSnapshot(w, m); err != nil {
-				return err
-			}
-			start = i
+			continue
 		}
+		if err := r.installSnapshot(w, m); err != nil {
+			return false, err
+		}
+		start = i
 	}
 	return r.storeRun(w, msgs[start:], flush)
 }
 
-// storeRun stores and acknowledges messages. The first message may carry a snapshot, which must already be
-// installed.
-func (r *Replica) storeRun(w *logWriter, msgs []*pb.Message, flush bool) error {
+// storeRun stores and acknowledges messages, and reports whether a pass has to follow. The first message may carry a
+// snapshot, which must already be installed.
+func (r *Replica) storeRun(w *logWriter, msgs []*pb.Message, flush bool) (needsPass bool, err error) {
 	// A commit index behind the snapshot must not stay on disk: etcd refuses
 	// to start from such a log.
 	flush = flush || len(msgs) > 0 && msgs[0].Snapshot != nil
 	if err := w.store(msgs, flush); err != nil {
-		return err
+		return false, err
 	}
 	worked := false
 	for _, m := range msgs {
@@ -83,13 +100,7 @@ func (r *Replica) storeRun(w *logWriter, msgs []*pb.Message, flush bool) error {
 			worked = true
 		}
 	}
-	if !r.reply(msgs) && !worked {
-		return nil
-	}
-	if !r.process(onLog) {
-		return ErrStopped
-	}
-	return nil
+	return r.reply(msgs) || worked, nil
 }
 
 // OnLog runs f on the log goroutine and returns f's error. f runs after everything queued before it, and after
