@@ -12,7 +12,7 @@ import (
 )
 
 // descriptor is a socket whose system calls are made by this package. It still waits in Go's network poller, so
-// deadlines and Close work as usual, and its errors are those of package net.
+// deadlines and Close work as usual, and it returns the same errors as package net.
 type descriptor struct {
 	net.Conn
 	network     string // for errors; LocalAddr is nil if the system could not report the address

@@ -20,7 +20,7 @@ type Writer struct {
 }
 
 // NewWriter returns a Writer for c, which is a result of Wrap or has one below it. Wrappers in between must have a
-// NetConn method like that of tls.Conn, and must pass writes on unchanged. NewWriter returns nil for other connections.
+// NetConn method, as tls.Conn does, and must pass writes on unchanged. NewWriter returns nil for other connections.
 //
 // The TLS handshake must be complete, and all further data must be written with the Writer.
 func NewWriter(c net.Conn) *Writer {
