@@ -43,8 +43,8 @@ func (l listener) Accept() (net.Conn, error) {
 }
 
 // conn is the result of Wrap. It behaves like the socket until it gets a Writer. From then on its Write method
-// never blocks: it appends to a backlog, and only the Writer waits for the socket. TLS holds a lock while it writes, and
-// also writes on its own when the peer asks for new keys, so a blocked Write could otherwise hold up Writer.TryWrite.
+// never blocks: it appends to a backlog, and only the Writer waits for the socket. TLS holds a lock while it writes,
+// and also writes on its own when the peer asks for new keys, so a blocked Write could hold up Writer.TryWrite.
 type conn struct {
 	net.Conn // the socket without its TryWrite method, so that Wrap does not wrap a conn again
 	socket   Nonblocking

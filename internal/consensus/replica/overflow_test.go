@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 	"google.golang.org/protobuf/proto"
 
+	"keelson/internal/base/clock"
 	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/consensus/spool"
 )
@@ -103,6 +104,18 @@ func TestForwardedBurst(t *testing.T) {
 	b.finish()
 	if at := slices.Index(b.lead.machine.data(), "own"); at < 0 || at > inMemory {
 		t.Errorf("the leader's own proposal was applied at position %d, want 0 to %d", at, inMemory)
+	}
+}
+
+// TestUnspoolWakesTheLoop checks that a proposal from the spool does not have to wait for a tick or another message.
+func TestUnspoolWakesTheLoop(t *testing.T) {
+	cfg := &Config{MaxReceivedMessages: 1, Spool: spool.New(spool.Config{
+		FS: memfs.NewMem(), Clock: clock.Real{}, Secret: rand.NewChaCha8([32]byte{}),
+	})}
+	in := newInbox()
+	newOverflow(cfg, in, nil).unspool(&pb.Message{Type: pb.MsgProp.Enum(), Entries: []*pb.Entry{{}}})
+	if len(in.wake) == 0 {
+		t.Error("the loop was not woken after a proposal was moved to the inbox")
 	}
 }
 

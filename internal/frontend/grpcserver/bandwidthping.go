@@ -7,9 +7,9 @@ import "golang.org/x/net/http2"
 // the acknowledgment. With one small response or event at a time, the server would thus wake up, read and write a
 // second time for each of them, although a count that small never changes a window.
 //
-// The server therefore holds back the acknowledgment until it has sent enough for the count to matter, and then includes
-// it in a write that takes place anyway. The client has no timeout for these pings. All other pings, including
-// keepalives, are acknowledged at once.
+// The server therefore holds back the acknowledgment until it has sent enough for the count to matter, and then
+// includes it in a write that takes place anyway. The client has no timeout for these pings. All other pings,
+// including keepalives, are acknowledged at once.
 
 // bandwidthPingData is the payload by which grpc-go recognizes these pings (internal/transport/bdp_estimator.go).
 var bandwidthPingData = [8]byte{2, 4, 16, 16, 9, 14, 7, 7}
