@@ -133,23 +133,6 @@ func connInfo(c net.Conn) credentials.AuthInfo {
 	return info
 }
 
-// stopGRPC waits up to gracePeriod for running calls.
-func (n *Node) stopGRPC() {
-	done := make(chan struct{})
-	go func() {
-		n.grpc.GracefulStop()
-		close(done)
-	}()
-	t := n.out.Clock.NewTimer(gracePeriod)
-	defer t.Stop()
-	select {
-	case <-done:
-	case <-t.C():
-		n.grpc.Stop()
-		<-done
-	}
-}
-
 // watches opens watch streams on the hub.
 type watches struct {
 	hub     *watch.Hub

@@ -352,7 +352,7 @@ func (n *Node) close() {
 	n.running.Wait()
 	n.member.hub.Close() // ends watch streams
 	n.console.host.Calls.Close()
-	n.stopGRPC()
+	n.grpc.Shutdown(gracePeriod, longestGrace)
 	shutdown(n.fronts, lg)
 	n.closeGateway()
 	n.closeTracing(lg)
@@ -381,8 +381,12 @@ func shutdown(fronts []*httpserver.Front, lg *zap.Logger) {
 	}
 }
 
-// gracePeriod is how long running requests may take to finish during shutdown.
-const gracePeriod = time.Second
+const (
+	// gracePeriod is how long running requests may take to finish during shutdown.
+	gracePeriod = time.Second
+	// longestGrace is the limit for large gRPC responses that are still making progress. It is etcd's default limit.
+	longestGrace = 7 * time.Second
+)
 
 func (n *Node) closeListeners() {
 	for _, group := range [][]bound{n.peers, n.clients, n.metrics, n.consoles} {

@@ -23,6 +23,7 @@ type Server struct {
 	workers      workers
 	inflight     atomic.Int64 // sum of callCounts.bytes beyond guaranteedInflight
 	connCount    atomic.Int64 // open connections
+	piecesSent   atomic.Int64 // chunks and frames that had to wait for flow control; see Shutdown
 	batchWriters batchWriters
 	// batchEnd is set by OnBatchEnd before the first connection. It may be nil.
 	batchEnd func()
@@ -222,6 +223,32 @@ func (s *Server) Disconnect() {
 // GracefulStop closes the listeners and asks clients to open no more streams. It waits for running
 // calls and for the connections.
 func (s *Server) GracefulStop() { s.stop(true) }
+
+// Shutdown is GracefulStop with a time limit, after which it calls Stop. Running calls get one grace period. Further
+// periods follow, up to the given total, as long as clients keep receiving large responses. Streams that never end
+// and clients that do not read therefore cause only a short delay, while a large list on a slow link can finish.
+func (s *Server) Shutdown(grace, total time.Duration) {
+	done := make(chan struct{})
+	go func() {
+		s.GracefulStop()
+		close(done)
+	}()
+	for left := total; left > 0; left -= grace {
+		sent := s.piecesSent.Load()
+		t := s.cfg.Clock.NewTimer(min(grace, left))
+		select {
+		case <-done:
+			t.Stop()
+			return
+		case <-t.C():
+		}
+		if s.piecesSent.Load() == sent {
+			break
+		}
+	}
+	s.Stop()
+	<-done
+}
 
 // Drain asks the clients of the given connections to reconnect. Their running calls continue, and each connection is
 // closed after its last call. Drain ignores connections that the server does not serve.

@@ -116,6 +116,7 @@ func (c *conn) writeUnlocking() {
 	for _, p := range chunks {
 		if err == nil {
 			c.mu.keepalive.dataSent = true
+			c.srv.piecesSent.Add(1)
 			err = c.writeBytesUnlocking(p.frames)
 		}
 		c.chunkWrittenLocked(p, err == nil)
@@ -195,6 +196,7 @@ func (c *conn) scheduleLocked() {
 			continue
 		}
 		o.send.consume(s, n)
+		c.srv.piecesSent.Add(1)
 		shared, sent := s.send.shared, s.send.sent
 		s.send.bytes -= n
 		c.mu.keepalive.dataSent = true
