@@ -80,7 +80,12 @@ func (b burst) run(t *testing.T) {
 	l := listen(t, s)
 	var clients []*grpc.ClientConn
 	for range b.conns {
-		clients = append(clients, dial(t, l))
+		// Connect one at a time. bufconn starts timers that are already due, and Go 1.26 crashes in the race detector
+		// if two threads of a bubble do that at once, because they share one race context.
+		client := dial(t, l)
+		client.Connect()
+		synctest.Wait()
+		clients = append(clients, client)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
