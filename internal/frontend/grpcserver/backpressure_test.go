@@ -26,7 +26,7 @@ func (c *rawClient) roundTrip() string {
 }
 
 func TestServeWithoutKeepAlive(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		s := serverOf(t, Config{KeepAliveInterval: time.Second})
 		defer s.Stop()
 		l := bufconn.Listen(1 << 16)
@@ -44,7 +44,7 @@ func TestServeWithoutKeepAlive(t *testing.T) {
 }
 
 func TestPausedConnectionIsClosedOnlyIfItPinsFiles(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		var pinned atomic.Bool
 		s := serverOf(t, Config{Clock: clock.Real{}, SourcesPinFiles: pinned.Load})
 		defer s.Stop()
@@ -98,7 +98,7 @@ func TestPausedStreamIsResetOnlyIfItPinsFiles(t *testing.T) {
 }
 
 func TestManyCancellationsAreSlowedDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		const burst, calls = 5, 205
 		client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{ResetBurst: burst}})))
 		start := time.Now()
@@ -115,7 +115,7 @@ func TestManyCancellationsAreSlowedDown(t *testing.T) {
 }
 
 func TestHTTPRequestsWaitForMemory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		var started atomic.Int64
 		finish := make(chan struct{})
 		handler := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {

@@ -76,7 +76,7 @@ func TestLargeRequestsWaitForMemory(t *testing.T) {
 		"registered stream": {"Registered", several, []int{3}, []int{size, 5, size, 3, -1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
 				budget := budgetOf(t, 32<<20)
 				s, sizes := recordingServer(t, budget)
 				client := raw(t, listen(t, s))
@@ -106,7 +106,7 @@ func TestLargeRequestsWaitForMemory(t *testing.T) {
 }
 
 func TestMessagesStayCompressedWhileHandlerIsBusy(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		const size = 1 << 20
 		s := serverOf(t, Config{Memory: budgetOf(t, 64<<20)})
 		client := raw(t, listen(t, s))
@@ -133,7 +133,7 @@ func TestWrongSizeInTrailerIsAnError(t *testing.T) {
 
 // A message that is long even when compressed has to add to its reservation once it has arrived.
 func TestLongCompressedCallsUnderPressure(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		const calls = 30
 		budget := budgetOf(t, 32<<20)
 		s := serverOf(t, Config{Memory: budget})
@@ -162,7 +162,7 @@ func TestLongCompressedCallsUnderPressure(t *testing.T) {
 }
 
 func TestCallsOfClosedConnectionStayCharged(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		const size = 1 << 20
 		budget := budgetOf(t, 32<<20)
 		s, started := serverOf(t, Config{Memory: budget}), make(chan *Call, 1)

@@ -59,7 +59,7 @@ func TestWindowAndTurnAreNotHeldWhileWaiting(t *testing.T) {
 
 // TestWaitForTurnIsNoStall checks that only waiting for window counts against the client.
 func TestWaitForTurnIsNoStall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		want := pattern(2 * restBytes)
 		clk := fakeclock.New(epoch())
 		src := pacedSource{

@@ -63,7 +63,7 @@ func TestBurstsSucceed(t *testing.T) {
 			if testing.Short() {
 				b.calls = max(b.conns, b.calls/5)
 			}
-			synctest.Test(t, b.run)
+			inBubble(t, b.run)
 		})
 	}
 }
@@ -80,12 +80,7 @@ func (b burst) run(t *testing.T) {
 	l := listen(t, s)
 	var clients []*grpc.ClientConn
 	for range b.conns {
-		// Connect one at a time. bufconn starts timers that are already due, and Go 1.26 crashes in the race detector
-		// if two threads of a bubble do that at once, because they share one race context.
-		client := dial(t, l)
-		client.Connect()
-		synctest.Wait()
-		clients = append(clients, client)
+		clients = append(clients, dial(t, l))
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
@@ -133,7 +128,7 @@ func (bufferCodec) Unmarshal(mem.BufferSlice, any) error   { return nil }
 func (bufferCodec) Name() string                           { return "proto" }
 
 func TestStreamLimitGrowsWithOpenStreams(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		s, cc := start(t, Config{Memory: budgetOf(t, 8<<20)})
 		ctx, cancel := context.WithCancel(testContext(t))
 		headroom := s.streamHeadroom(0)
@@ -168,7 +163,7 @@ func TestBlockedCallsDoNotStopTheReleasingCall(t *testing.T) {
 
 // blockAndRelease fills the given percentage of the budget with parked calls, and then makes the call that ends them.
 func blockAndRelease(t *testing.T, percent int, want memory.Pressure) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		const total = 8 << 20
 		s := serverOf(t, Config{Memory: budgetOf(t, total)})
 		released := make(chan struct{})
@@ -215,7 +210,7 @@ func blockOverdraft(t *testing.T, a *memory.Account) (release func()) {
 }
 
 func TestKeepWindowFlowsWhileThrottled(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		budget := budgetOf(t, 32<<20)
 		s, opened := heldStreams(t, Config{Memory: budget})
 		cc, ctx := dial(t, listen(t, s)), testContext(t)
@@ -240,7 +235,7 @@ func TestKeepWindowFlowsWhileThrottled(t *testing.T) {
 
 // The window shrinks and grows again at any point of a message, and no client gets stuck or is reset.
 func TestWindowChangesDuringMessages(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		budget := budgetOf(t, 256<<20)
 		_, cc := start(t, Config{Memory: budget})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -274,7 +269,7 @@ func TestWindowChangesDuringMessages(t *testing.T) {
 
 // A message that fitted into its window when it began needs more window once SETTINGS has reduced it.
 func TestMessageBecomesLongWhenWindowShrinks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		budget := budgetOf(t, 32<<20)
 		client := raw(t, listen(t, serverOf(t, Config{Memory: budget})))
 		const sent = 16_000
@@ -291,7 +286,7 @@ func TestMessageBecomesLongWhenWindowShrinks(t *testing.T) {
 
 // A client that has not seen the smaller window yet may use the usual one.
 func TestOldWindowStaysValid(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		budget := budgetOf(t, 32<<20)
 		release := blockOverdraft(t, occupy(t, budget, 86))
 		client := raw(t, listen(t, serverOf(t, Config{Memory: budget})))
@@ -360,7 +355,7 @@ func TestStalledStreamsAreResetOnlyForOthers(t *testing.T) {
 		}, 15 * time.Second, "REFUSED_STREAM"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
 				budget := budgetOf(t, 16<<20)
 				client := raw(t, listen(t, largeServer(t, budget)), noWindow)
 				for range 20 {
@@ -383,7 +378,7 @@ func TestStalledStreamsAreResetOnlyForOthers(t *testing.T) {
 
 // A call that blocks must not protect a connection forever whose client does not read the socket.
 func TestBlockedSocketIsClosedDespiteRunningWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		budget := budgetOf(t, 16<<20)
 		s := largeServer(t, budget)
 		client := raw(t, listen(t, s), http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 30})
@@ -404,7 +399,7 @@ func TestBlockedSocketIsClosedDespiteRunningWrite(t *testing.T) {
 }
 
 func TestEvictionSparesStartedWrites(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		budget := budgetOf(t, 16<<20)
 		commit := make(chan struct{})
 		post := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-commit })
@@ -438,7 +433,7 @@ func TestEvictionSparesStartedWrites(t *testing.T) {
 
 // A client that outruns the settings is refused, but it has made no error, so its connection stays open.
 func TestRefusalsAreNoFlood(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		s := serverOf(t, Config{Memory: budgetOf(t, 1<<20), Limits: Limits{ResetBurst: 10, ConnWindowBytes: 4 << 10}})
 		client := raw(t, listen(t, s))
 		for range 1000 {
@@ -451,7 +446,7 @@ func TestRefusalsAreNoFlood(t *testing.T) {
 }
 
 func TestPausedStreamDoesNotStopCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		s, opened := heldStreams(t, Config{Memory: budgetOf(t, 8<<20)})
 		cc, ctx := dial(t, listen(t, s)), testContext(t)
 		open(t, cc, ctx, "/test.Inline/Held")
@@ -470,7 +465,7 @@ func TestPausedStreamDoesNotStopCalls(t *testing.T) {
 
 // A call whose request overdraws the budget may ask for more, and loses its turn if it blocks.
 func TestOverdraftOfRunningCall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		budget := budgetOf(t, 32<<20)
 		other := occupy(t, budget, 86)
 		s, grown := serverOf(t, Config{Memory: budget}), make(chan error, 1)
@@ -537,7 +532,7 @@ func TestHiddenMemoryIsCharged(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
 				budget := budgetOf(t, 32<<20)
 				s := largeServer(t, budget)
 				s.cfg.Limits.StreamWindowBytes = 1500 // less than 2 MiB of compressed zeros
@@ -554,7 +549,7 @@ func TestHiddenMemoryIsCharged(t *testing.T) {
 }
 
 func TestClientThatIgnoresItsWindowIsRefused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		budget := budgetOf(t, 32<<20)
 		s := serverOf(t, Config{Memory: budget})
 		client := raw(t, listen(t, s))
@@ -574,7 +569,7 @@ func TestClientThatIgnoresItsWindowIsRefused(t *testing.T) {
 }
 
 func TestEvictionEndsBlockedWrites(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		budget := budgetOf(t, 16<<20)
 		s := serverOf(t, Config{Memory: budget})
 		client := raw(t, listen(t, s))
@@ -589,7 +584,7 @@ func TestEvictionEndsBlockedWrites(t *testing.T) {
 }
 
 func TestEvictionDoesNotWaitForParkedCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		budget := budgetOf(t, 16<<20)
 		s := serverOf(t, Config{Memory: budget})
 		s.HandleUnary("/test.Inline/Lock", func(c *Call) {
@@ -609,7 +604,7 @@ func TestEvictionDoesNotWaitForParkedCalls(t *testing.T) {
 
 // A client cannot repeat a large request transparently, so streams that were on their way must be kept.
 func TestStreamsOnTheirWayAreNotRefused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		s := serverOf(t, Config{Memory: budgetOf(t, 32<<20)})
 		client := raw(t, listen(t, s))
 		client.roundTrip()
@@ -629,7 +624,7 @@ func TestStreamsOnTheirWayAreNotRefused(t *testing.T) {
 // Registered handlers may wait indefinitely, as for a lock. If their requests counted as work in flight, they would
 // stop every other call on the connection, which may be a proxy's.
 func TestWaitingHandlersAreNotInFlight(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		s := serverOf(t, Config{Limits: Limits{MaxInflightBytes: 1000}})
 		wait := func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 			<-ctx.Done()
@@ -652,7 +647,7 @@ func TestWaitingHandlersAreNotInFlight(t *testing.T) {
 }
 
 func TestPrepaidResponseLargerThanTheBudget(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		const size = 12 << 20
 		budget := budgetOf(t, 8<<20)
 		s := serverOf(t, Config{Memory: budget})

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/http2"
@@ -27,7 +26,7 @@ func TestShutdownWaitsForProgress(t *testing.T) {
 		{"progress until the limit", 2, 2 * time.Second, 2 * time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
 				s := serverOf(t, Config{Clock: clock.Real{}})
 				s.HandleUnary("/test.Inline/From", func(c *Call) {
 					c.Go(func(context.Context) {

@@ -110,7 +110,7 @@ const unsentBytes = inlineWriteBytes - 1000
 // stream 1. That rest is held below TLS, because it did not fit into the socket.
 func withUnsent(t *testing.T, test func(*testing.T, *Server, *slowSocket, *rawClient)) {
 	testCertificates()
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		s := serverOf(t, Config{Memory: budgetOf(t, 16<<20), ConnInfo: finishHandshake})
 		s.HandleUnary("/test.Inline/Get", func(c *Call) { c.Reply(pattern(unsentBytes)) })
 		l, sock := bufconn.Listen(256<<10), &slowSocket{}
